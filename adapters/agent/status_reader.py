@@ -11,12 +11,14 @@ from adapters.agent.link_figures import LinkFigures
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
-from core.health.diagnostic import alarm
+from core.health.diagnostic import ReportedProblem, alarm
 from core.health.link_quality import LinkQuality
 from core.health.problems import Problem
 from core.replica import Replica
 from core.types import PeerName
-from core.views.hosts import Item, hosts
+from core.views.container_findings import policy_bypasses, unpublished
+from core.views.hosts import Item, hosts, projects
+from core.views.problem_list import all_problems
 from core.views.shared_dns_names import shared_names
 from core.views.status import Status
 
@@ -79,6 +81,16 @@ class StatusReader:
     def hosts(self) -> list[Item]:
         """Return all hosts with their containers. O(all facts)."""
         return hosts(self.read(), self._replica.facts)
+
+    def projects(self) -> list[Item]:
+        """Return the services of all Compose projects. O(all facts)."""
+        return projects(self.read(), self._replica.facts)
+
+    def problems(self, status: Status) -> list[ReportedProblem]:
+        """Return the list of problems for a current status. O(all facts)."""
+        replica = self._replica
+        local = (*policy_bypasses(replica.facts, replica.policy.tables), *unpublished(replica.inventory.left_out))
+        return all_problems(status, replica.facts, local)
 
     def shared_names(self) -> dict[str, list[str]]:
         """Return the DNS names that resolve to several Compose projects, with these projects. O(all facts)."""

@@ -57,12 +57,13 @@ def _on_status(args: list[str]) -> Hint:
     """Add advice about problems, which does not fit into the output that scripts parse."""
 
     def hint(_printed: str) -> str:
-        if args != ["connections"] or _fetch("/troubles") in (None, "[]"):
+        if args != ["connections"] or all(_fetch(path) in (None, "[]") for path in ("/troubles", "/notices")):
             return ""
-        from adapters.shared.problems import fetch_problems, finding_text
+        from adapters.shared.problems import fetch_notices, fetch_problems, finding_text
 
         try:
-            problems = [problem for problem in fetch_problems(control_socket()) if problem.advice]
+            notices = [notice for notice in fetch_notices(control_socket()) if notice.what == "peers"]
+            problems = [problem for problem in (*fetch_problems(control_socket()), *notices) if problem.advice]
         except AgentError:
             return ""
         more = "'weave doctor' shows more" if problems[PROBLEMS_MAX:] else ""

@@ -1,4 +1,4 @@
-"""Fetches the agent's list of hosts and their containers, for `weave ls` and `weave status`."""
+"""Fetches the agent's lists of hosts, containers and projects, for `weave ls` and `weave status`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from adapters.command.common import send_request_raw
 from adapters.shared.agent_client import PermissionDenied, RouteNotFound
+from core.defaults import DOCKER_NETWORK
 
 Item = dict[str, Any]  # arbitrary JSON; see `core/views/hosts.py`
 NOT_CONNECTED = "not connected"
@@ -14,7 +15,7 @@ LOCKED = "The network is locked."
 
 
 def fetch_hosts() -> list[Item]:
-    """Return this host, then the others. Without root, only what the web UI shows too. Raises: AgentError."""
+    """Return this host, then the others. Raises: AgentError."""
     try:
         text = send_request_raw("GET", "/hosts")
     except PermissionDenied as denied:
@@ -27,7 +28,19 @@ def fetch_hosts() -> list[Item]:
     return hosts
 
 
+def fetch_projects() -> list[Item]:
+    """Return the services of all Compose projects. Raises: AgentError."""
+    services: list[Item] = json.loads(send_request_raw("GET", "/projects"))
+    return services
+
+
 def admitted_by(host: Item) -> str:
     """Return the host that admitted a host, or `password`; empty unless the network is locked."""
     admitter = host.get("AdmittedBy")
     return "" if admitter is None else admitter or "password"
+
+
+def named_networks(container: Item) -> list[str]:
+    """Return the networks of a container, unless it is only on the default one."""
+    networks: list[str] = container.get("Networks", [])
+    return [] if networks == [DOCKER_NETWORK] else networks

@@ -1,4 +1,4 @@
-"""The command `weave ls`, which lists all hosts with their containers and known problems."""
+"""The command `weave ls`, which lists all hosts with their containers and known problems, or the Compose projects."""
 
 from __future__ import annotations
 
@@ -9,13 +9,14 @@ from adapters.command.arguments import Arguments
 from adapters.command.common import control_socket
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
-from adapters.command.host_list import NOT_CONNECTED, Item, admitted_by, fetch_hosts
-from adapters.command.ls_tables import host_table, tables
+from adapters.command.host_list import NOT_CONNECTED, Item, admitted_by, fetch_hosts, fetch_projects, named_networks
+from adapters.command.ls_tables import host_table, project_table, tables
 from adapters.command.status_summaries import LINES_MAX, counted, first_of
-from adapters.shared.agent_client import AgentError
+from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure, is_terminal, sanitize_for_terminal
 from adapters.shared.docker.client import DockerError
 from adapters.shared.problems import fetch_problems
+from core.health.problems import Problem
 
 HOSTS_MAX = 40
 """A summary lists each host only if there are at most this many."""
@@ -26,25 +27,63 @@ NOT_RESPONDING = {
 
 
 def ls(args: list[str]) -> str:
-    """List the matching hosts and containers as text or JSON, or all without search terms.
+    """List the matching hosts and containers, or Compose services, as text or JSON; all without search terms.
 
     Raises: UsageError, Failure.
     """
     parsed = Arguments("ls", args)
     terms = [term.lower() for term in parsed.operands]
+    by_project = parsed.has("--projects")
     try:
-        hosts = list(_matching(_hosts(), terms)) if terms else _hosts()
+        if by_project:
+            items = _matching_services(fetch_projects(), terms)
+        else:
+            items = list(_matching(_hosts(), terms)) if terms else _hosts()
+        if parsed.has("--json"):
+            return json.dumps(items, indent=4) + "\n"
+        lines = _project_lines(items, terms) if by_project else _host_lines(items, terms)
     except AgentError as error:
         raise Failure(str(error)) from error
-    if parsed.has("--json"):
-        return json.dumps(hosts, indent=4) + "\n"
-    if not hosts:
-        raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
-    lines = tables(hosts) if is_terminal() else _plain_lines(hosts)
-    if len(lines) > LINES_MAX and len(hosts) > 1 and is_terminal():
-        lines = list(_summary(hosts))
     # The names come from other hosts and are untrusted.
     return sanitize_for_terminal(with_names("".join(line.replace("\n", "?").rstrip() + "\n" for line in lines)))
+
+
+def _host_lines(hosts: list[Item], terms: list[str]) -> list[str]:
+    """Raises: Failure, AgentError."""
+    if not hosts:
+        raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
+    if not is_terminal():
+        return _plain_lines(hosts)
+    try:
+        services = _matching_services(fetch_projects(), terms)
+    except RouteNotFound:
+        # The agent is older than this command.
+        services = []
+    lines = tables(hosts, services)
+    return list(_summary(hosts)) if len(lines) > LINES_MAX and len(hosts) > 1 else lines
+
+
+def _project_lines(services: list[Item], terms: list[str]) -> list[str]:
+    """Return the table; in a pipe, without its heading. Raises: Failure."""
+    if terms and not services:
+        raise Failure(f"no project, service, host or network matches {' or '.join(terms)}")
+    if not is_terminal():
+        return project_table(services)[1:]
+    return project_table(services) or ["No Compose project has a container on the network."]
+
+
+def _matching_services(services: list[Item], terms: list[str]) -> list[Item]:
+    """Return the services that match a search term, in the way of `_matching`; all without any."""
+    names = [
+        [name.lower() for name in (item["Project"], item["Service"], *item["Hosts"], *item["Networks"])]
+        for item in services
+    ]
+    whole = {name for own in names for name in own}
+    return [
+        item
+        for item, own in zip(services, names, strict=True)
+        if not terms or any(term == name if term in whole else term in name for name in own for term in terms)
+    ]
 
 
 def _hosts() -> list[Item]:
@@ -54,9 +93,13 @@ def _hosts() -> list[Item]:
     for host in hosts:
         host |= {"Troubles": [NOT_RESPONDING] if host["State"] == NOT_CONNECTED else [], "NotAttached": []}
     for problem in fetch_problems(control_socket()):
-        host = by_name.get(problem.peer, local)
-        others = (other for other in host["Troubles"] if other is not NOT_RESPONDING)
-        host["Troubles"] = [*others, {"Text": problem.result, "Advice": problem.advice}]
+        troubles = by_name.get(problem.peer, local)["Troubles"]
+        if problem.kind == Problem.PEER_UNREACHABLE and not problem.code:
+            # The host's heading shows this already.
+            continue
+        if NOT_RESPONDING in troubles:
+            troubles.remove(NOT_RESPONDING)
+        troubles.append({"Text": problem.result, "Advice": problem.advice})
     nameless = [container for host in hosts for container in host["Containers"] if not container["Name"]]
     names = with_names("\n".join(container["ID"].replace("\n", "?") for container in nameless)).split("\n")
     for container, name in zip(nameless, names, strict=False):
@@ -64,7 +107,9 @@ def _hosts() -> list[Item]:
     for host in hosts:
         host["Containers"].sort(key=lambda container: container["Name"])
     try:
-        unattached = unattached_containers([container["ID"] for container in local["Containers"]])
+        unattached = unattached_containers(
+            [ident for item in local["Containers"] for ident in item.get("IDs", [item["ID"]])]
+        )
     except DockerError:
         # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
         unattached = []
@@ -97,6 +142,7 @@ def _terms(item: Item) -> list[str]:
     """Return the searchable names and addresses of a host or container."""
     addresses = (cidr.partition("/")[0] for cidr in item.get("Addresses", ()))
     names = (item.get("NickName", item["Name"]), item.get("Address", ""), *item.get("DNSNames", ()))
+    names += (item.get("Project", ""), *named_networks(item))
     return [term.lower() for term in (*names, *addresses)]
 
 
@@ -148,5 +194,6 @@ def _lines(host: Item, widths: list[int]) -> Iterator[str]:
 
 def _row(container: Item) -> tuple[str, str, str]:
     state = container.get("State", "ready")
-    names = [*container["DNSNames"], *([] if state == "ready" else [f"({state})"])]
+    networks = [f"[{','.join(names)}]"] if (names := named_networks(container)) else []
+    names = [*container["DNSNames"], *networks, *([] if state == "ready" else [f"({state})"])]
     return container["Name"], " ".join(container["Addresses"]), " ".join(names)

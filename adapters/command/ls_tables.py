@@ -1,10 +1,10 @@
-"""Formats `weave ls` for a terminal: a table of hosts, a table of containers, and the problems."""
+"""Formats `weave ls` for a terminal: tables of hosts, projects and containers, and the problems."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from adapters.command.host_list import LOCKED, Item, admitted_by
+from adapters.command.host_list import LOCKED, Item, admitted_by, named_networks
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text
 
 EMPTY = "-"
@@ -25,9 +25,17 @@ _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
 _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "CONTAINER": lambda container: container["Name"],
     "HOST": lambda container: container["Host"],
+    "NETWORKS": lambda container: ", ".join(container.get("Networks", ())),
     "ADDRESSES": lambda container: " ".join(container["Addresses"]),
     "DNS NAMES": lambda container: " ".join(container["DNSNames"]),
     "STATE": lambda container: container.get("State", ""),
+}
+_PROJECT_COLUMNS: Mapping[str, Callable[[Item], str]] = {
+    "PROJECT": lambda service: service["Project"],
+    "SERVICE": lambda service: service["Service"],
+    "REPLICAS": lambda service: f"{service['Ready']}/{service['Total']} ready",
+    "HOSTS": lambda service: ", ".join(service["Hosts"]),
+    "NETWORKS": lambda service: ", ".join(service["Networks"]),
 }
 
 
@@ -36,12 +44,21 @@ def host_table(hosts: Sequence[Item]) -> list[str]:
     return [*_table(_HOST_COLUMNS, hosts), *([LOCKED] if hosts[0].get("Locked") else [])]
 
 
-def tables(hosts: Sequence[Item]) -> list[str]:
+def project_table(services: Sequence[Item]) -> list[str]:
+    """Return a heading, and a line for each service."""
+    return _table(_PROJECT_COLUMNS, services)
+
+
+def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:
     """Return all lines."""
     containers = [container | {"Host": host["NickName"]} for host in hosts for container in host["Containers"]]
-    listed = _table(_CONTAINER_COLUMNS, containers) if containers else ["No containers are attached."]
+    columns = dict(_CONTAINER_COLUMNS)
+    if not any(map(named_networks, containers)):
+        del columns["NETWORKS"]
+    listed = _table(columns, containers) if containers else ["No containers are attached."]
     notes = [line for host in hosts for line in _notes(host)]
-    return [*host_table(hosts), "", *listed, *([""] if notes else []), *notes]
+    projects = [*project_table(services), ""] if services else []
+    return [*host_table(hosts), "", *projects, *listed, *([""] if notes else []), *notes]
 
 
 def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) -> list[str]:

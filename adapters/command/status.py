@@ -43,12 +43,11 @@ def status(args: list[str]) -> str:
     if is_json:
         return _status_json("".join(args))
     if not args:
-        blocks = request_or_fail("GET", "/status")
         if not is_terminal():
-            return with_names(f"\n{blocks}\n")
-        from adapters.command.status_verdict import with_verdict
+            return with_names(f"\n{request_or_fail('GET', '/status')}\n")
+        from adapters.command.status_verdict import status_with_verdict
 
-        return with_names(with_verdict(blocks))
+        return with_names(status_with_verdict())
     try:
         text = with_names(send_request_raw("GET", f"/status/{quoted(args[0])}"))
     except RouteNotFound as error:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
-from adapters.command.common import control_socket
+from adapters.command.common import control_socket, request_or_fail, send_request_raw
 from adapters.command.host_list import LOCKED, NOT_CONNECTED, Item, fetch_hosts
 from adapters.shared.agent_client import AgentError
 from adapters.shared.problems import fetch_problems, finding_text
@@ -14,36 +13,20 @@ from core.health.diagnostic import ERROR, LEVELS, WARNING, ReportedProblem
 
 PROBLEMS_MAX = 10
 """More would push the verdict off the screen."""
-PROBLEM_LINE = re.compile(r"^ *(?:Alarm|Trouble|Warning): .*\n", re.MULTILINE)
-EMPTY_BLOCK = re.compile(r"^ *Service: (?:alarms|kernel)\n\n?", re.MULTILINE)
-"""The heading of a block that consists of problems only."""
-WARNING_LINE = re.compile(r"^ *Warning: (.*)", re.MULTILINE)
-"""A problem that only the text of the status has."""
 
 
-def with_verdict(blocks: str) -> str:
-    """Return the agent's status with a verdict; unchanged if the agent cannot list its hosts and problems."""
+def status_with_verdict() -> str:
+    """Return the agent's status with a verdict, or without one if it cannot list its problems. Raises: Failure."""
     try:
-        hosts, reported = fetch_hosts(), fetch_problems(control_socket())
+        blocks = send_request_raw("GET", "/status-blocks")
+        hosts, problems = fetch_hosts(), fetch_problems(control_socket())
     except AgentError:
-        # The agent is older, or busy. The blocks still show its alarms.
-        return f"\n{blocks}\n"
-    warnings = (ReportedProblem(WARNING, "configuration", text) for text in WARNING_LINE.findall(blocks))
-    by_text = {problem.result: problem for problem in (*reported, *_unreachable(hosts, reported), *warnings)}
-    problems = list(by_text.values())
+        # The agent is older, or busy. The plain status still shows its alarms.
+        return f"\n{request_or_fail('GET', '/status')}\n"
     listed = "".join(map(finding_text, problems[:PROBLEMS_MAX]))
     if len(problems) > PROBLEMS_MAX:
-        listed += f"… and {len(problems) - PROBLEMS_MAX} more; see 'weave doctor' and 'weave ls'\n"
-    rest = EMPTY_BLOCK.sub("", PROBLEM_LINE.sub("", blocks)).rstrip("\n")
-    return "\n".join(filter(None, (f"{_verdict(hosts, problems)}\n", listed, f"{rest}\n")))
-
-
-def _unreachable(hosts: Sequence[Item], reported: Sequence[ReportedProblem]) -> Iterator[ReportedProblem]:
-    """Yield the unreachable hosts that no failed connection accounts for."""
-    explained = {problem.peer for problem in reported}
-    for host in hosts:
-        if host["State"] == NOT_CONNECTED and host["Name"] not in explained:
-            yield ReportedProblem(WARNING, "peers", f"{host['NickName']} is unreachable", "run 'weave doctor' there")
+        listed += f"… and {len(problems) - PROBLEMS_MAX} more; see 'weave doctor'\n"
+    return "\n".join(filter(None, (f"{_verdict(hosts, problems)}\n", listed, blocks)))
 
 
 def _verdict(hosts: Sequence[Item], problems: Sequence[ReportedProblem]) -> str:

@@ -83,9 +83,9 @@ _COMMON = {
     "ls": Command(
         "adapters.command.ls:ls",
         "List all hosts and their containers",
-        ("[<nickname> | <name> | <ip> ...] [--json]",),
+        ("[<nickname> | <name> | <ip> ...] [--projects] [--json]",),
         "weave ls web",
-        _JSON,
+        {"--projects": "list the services of Compose projects, with their replicas, hosts and networks", **_JSON},
         "Arguments select the hosts and containers whose names or addresses match.",
     ),
     "doctor": Command(

@@ -8,10 +8,10 @@ from __future__ import annotations
 import json
 import os
 import shlex
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 
-from adapters.shared.agent_client import query
+from adapters.shared.agent_client import RouteNotFound, query
 from adapters.shared.command_line import is_terminal, sudo
 from core.health.diagnostic import LEVELS, PEER_NAME, Finding, ReportedProblem
 
@@ -21,10 +21,7 @@ TIMEOUT_S = 20.0
 
 def fetch_problems(control: Path) -> list[ReportedProblem]:
     """Return the problems of the agent at a control socket. Raises: AgentError."""
-    problems = [
-        ReportedProblem(**item)
-        for item in json.loads(query(control, "/troubles?code=true&kind=true", timeout_s=TIMEOUT_S))
-    ]
+    problems = _parse(query(control, "/troubles?code=true&kind=true", timeout_s=TIMEOUT_S))
     others = [problem for problem in problems if problem.what != PEER_NAME]
     clone = next((problem for problem in problems if problem.what == PEER_NAME), None)
     if clone is None:
@@ -32,11 +29,25 @@ def fetch_problems(control: Path) -> list[ReportedProblem]:
     return [replace(clone, advice=_clone_advice()), *others]
 
 
+def fetch_notices(control: Path) -> list[ReportedProblem]:
+    """Return the agent's suggestions; versions up to 0.7.1 have none. Raises: AgentError."""
+    try:
+        return _parse(query(control, "/notices", timeout_s=TIMEOUT_S))
+    except RouteNotFound:
+        return []
+
+
 def finding_text(finding: Finding) -> str:
     """Format a finding as one line, with the advice on a second. Parts of it may come from other hosts."""
     level = f"{LEVELS.get(finding.verdict, finding.verdict):<7}" if is_terminal() else f"{finding.verdict:<5}"
     line = f"{level}  {finding.what}: {' '.join(finding.result.split())}\n"
     return f"{line}{' ' * len(level)}  → {finding.advice}\n" if finding.advice else line
+
+
+def _parse(text: str) -> list[ReportedProblem]:
+    """Parse a list of problems, without the fields that a newer agent has added."""
+    known = [field.name for field in fields(ReportedProblem)]
+    return [ReportedProblem(**{key: item[key] for key in known if key in item}) for item in json.loads(text)]
 
 
 def _clone_advice() -> str:

@@ -6,10 +6,10 @@ of its own bridges, which has their default route and their published ports.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from core.containers.index import all_containers
-from core.defaults import DNS_SERVER_SUBNET
+from core.defaults import DNS_SERVER_SUBNET, ENDPOINT
 from core.facts.index import FactIndex
 from core.facts.types import ContainerRecord
 from core.policy.compiler import Tables
@@ -17,10 +17,16 @@ from core.types import Address, Cidr, PeerName, cidr_of, is_v4
 
 OVERLAY_ROUTES = (DNS_SERVER_SUBNET, "224.0.0.0/4")
 """The routes through the overlay besides those to a container's subnets."""
-REMEDY = (
-    "to run a container without that interface, put it only on networks of the driver weavenet that have "
-    "'internal: true' (--internal), or use 'docker run --net=none' through the proxy"
-)
+
+
+def remedy(containers: Iterable[ContainerRecord]) -> str:
+    """Return how to remove the second interface. The proxy is named only if a container is not on a Docker network."""
+    text = (
+        "to run a container without that interface, put it only on networks of the driver weavenet that have "
+        "'internal: true' (--internal)"
+    )
+    uses_proxy = any(not holder.startswith(ENDPOINT) for record in containers for holder in record.holders)
+    return f"{text}, or use 'docker run --net=none' through the proxy" if uses_proxy else text
 
 
 def selected_with_bypass(facts: FactIndex, tables: Tables) -> Iterator[tuple[PeerName, ContainerRecord]]:

@@ -11,7 +11,7 @@ from core.events import PolicyExplain
 from core.facts.keys import workload_key
 from core.facts.types import NameRecord, WorkloadRecord
 from core.formats.numbers import whole_number
-from core.policy.bypass import REMEDY, network_text, network_towards, networks_text
+from core.policy.bypass import network_text, network_towards, networks_text, remedy
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
@@ -54,7 +54,7 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     if source.key is not None and source.key == target.key:
         return f"allowed: policies do not apply to traffic from {source.title} to itself\n"
     if sender is not None and (network := network_towards(sender, target.address)):
-        return _bypass_text(source, to, network, is_to_overlay=target.key is not None)
+        return _bypass_text(source, to, network, sender, is_to_overlay=target.key is not None)
     out = _decide(tables, (source, target), protocol, port, is_into=False)
     into = _decide(tables, (target, source), protocol, port, is_into=True)
     is_allowed = out.is_allowed and into.is_allowed
@@ -74,13 +74,13 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     return "".join(f"{line}\n" for line in lines)
 
 
-def _bypass_text(source: End, to: str, network: str, *, is_to_overlay: bool) -> str:
+def _bypass_text(source: End, to: str, network: str, sender: ContainerRecord, *, is_to_overlay: bool) -> str:
     """Explain a connection that does not leave its source through the overlay."""
     route = f"{source.title} sends it through {network_text(network)}, where policies do not apply"
     if is_to_overlay:
         # The host drops it unless it is exposed in the target's subnet, and then it is the source that policies see.
         return f"not on the overlay: {source.title} to {to}\n  the target is in another subnet, so {route}\n"
-    return f"allowed: {source.title} to {to}\n  {route}\n  {REMEDY}\n"
+    return f"allowed: {source.title} to {to}\n  {route}\n  {remedy([sender])}\n"
 
 
 def title_at(context: Context, tables: Tables, address: str) -> str:

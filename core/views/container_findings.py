@@ -1,10 +1,12 @@
-"""Finds mistakes in how Docker containers are run, for `weave doctor` and `weave policy apply`."""
+"""Finds mistakes in how Docker containers are run, for the list of problems and `weave policy apply`."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 
-from core.containers.description import STOPPED
+from core.containers.description import STOPPED, UNHEALTHY
 from core.containers.images import UNNAMED
 from core.containers.index import all_containers
 from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
@@ -12,9 +14,10 @@ from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
 from core.facts.keys import labels_key, peer_key
 from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
-from core.health.diagnostic import WARNING, Finding
+from core.health.diagnostic import ReportedProblem, warning
+from core.health.problems import Problem
 from core.ordered_set import OrderedSet
-from core.policy.bypass import REMEDY, networks_text, selected_with_bypass
+from core.policy.bypass import networks_text, remedy, selected_with_bypass
 from core.policy.compiler import Tables
 from core.types import PeerName
 
@@ -25,7 +28,18 @@ Trait = tuple[str, str, str]
 """`IMAGE` or `LABEL`, a key and a value."""
 
 
-def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[Finding]:
+def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
+    """Yield the containers on reachable hosts that fail their health check. O(containers)."""
+    for peer, _, record in all_containers(facts):
+        if record.state == UNHEALTHY and peer in reached:
+            host, name = _nickname(facts, peer), shlex.quote(record.name)
+            result = f"{record.name} on {host} is unhealthy: it fails its health check"
+            advice = f"on {host}, see 'docker logs {name}', and the check's output under Health in 'docker inspect'"
+            problem = warning(Problem.CONTAINER_UNHEALTHY, "containers", result, advice, subject=record.name)
+            yield replace(problem, peer=peer)
+
+
+def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
     """Yield the Compose services with a named volume that run on several reachable hosts. O(containers)."""
     hosts: dict[tuple[str, str], OrderedSet[PeerName]] = {}
     for peer, _, record in all_containers(facts):
@@ -42,10 +56,10 @@ def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[F
                 f"unless that is intended, run 'docker compose rm --stop {service}' on the other hosts, and set "
                 "'scale: 0' for the service in their override files"
             )
-            yield Finding(WARNING, "containers", result, advice)
+            yield warning(Problem.VOLUME_SPLIT, "containers", result, advice, subject=f"{project}/{service}")
 
 
-def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[Finding]:
+def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
     """Yield the services whose image or shared labels differ between reachable hosts. O(containers).
 
     Reverse proxies merge the replicas of a Compose service, and other containers with the same name.
@@ -70,38 +84,38 @@ def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Itera
                 f"if these are unrelated, give each {'project' if project else 'container'} its own name; "
                 "otherwise update all hosts, because Traefik answers 404 for a router that has two definitions"
             )
-            yield Finding(WARNING, "containers", result, advice)
+            name = f"{project}/{service}" if project else service
+            yield warning(Problem.REPLICAS_DIFFER, "containers", result, advice, subject=name)
 
 
-def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[Finding]:
+def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProblem]:
     """Yield one finding for all containers that a policy selects, but that have another interface. O(containers)."""
-    containers = [
-        f"{record.name} on {_nickname(facts, peer)} ({networks_text(record)})"
-        for peer, record in selected_with_bypass(facts, tables)
-    ]
+    selected = list(selected_with_bypass(facts, tables))
+    containers = [f"{record.name} on {_nickname(facts, peer)} ({networks_text(record)})" for peer, record in selected]
     if containers:
         result = (
             "policies do not cover a container's second interface, which carries its traffic to the outside, its "
             f"published ports and traffic from its neighbours there. These selected containers have one: "
             f"{_listed(containers)}"
         )
-        yield Finding(WARNING, "policy", result, REMEDY)
+        yield warning(Problem.POLICY_BYPASS, "policy", result, remedy(record for _, record in selected))
 
 
-def unpublished(names: tuple[str, ...]) -> Iterator[Finding]:
+def unpublished(names: tuple[str, ...]) -> Iterator[ReportedProblem]:
     """Yield a finding for this host's containers whose state does not fit into its stream."""
     if names:
         result = f"this host has no room to publish the state of {_listed(list(names))}, so they always count as ready"
-        yield Finding(WARNING, "containers", result, "remove stopped containers, or spread containers over more hosts")
+        advice = "remove stopped containers, or spread containers over more hosts"
+        yield warning(Problem.CONTAINER_UNPUBLISHED, "containers", result, advice)
 
 
-def unshared_labels(facts: FactIndex) -> Iterator[Finding]:
+def unshared_labels(facts: FactIndex) -> Iterator[ReportedProblem]:
     """Yield the containers of all hosts whose labels should be shared, but do not fit. O(containers)."""
     for peer, _, record in all_containers(facts):
         if record.sharing in (TOO_LARGE, NO_ROOM):
             why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
             result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
-            yield Finding(WARNING, "discovery", result, advice)
+            yield warning(Problem.LABELS_NOT_SHARED, "discovery", result, advice, subject=record.name)
 
 
 def _traits(record: ContainerRecord, shared: LabelsRecord | None) -> Iterator[Trait]:

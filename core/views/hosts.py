@@ -1,17 +1,17 @@
-"""Lists all hosts with their containers, in the format that `weave ls --json` prints."""
+"""Lists all hosts with their containers, and the Compose services, in the format that `weave ls --json` prints."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
-from core.containers.index import by_holder, state_of
 from core.facts.index import FactIndex
-from core.facts.keys import read_attachment_key, read_retired_key
-from core.facts.types import AttachmentRecord, RetiredRecord
 from core.health.link_quality import LinkQuality
 from core.ordered_set import OrderedSet
 from core.types import PeerName
+from core.views.containers import AttachedContainer, attached_containers, host_states
 from core.views.membership import admitter_of, is_locked, members_by_peer
+from core.views.projects import compose_services
 from core.views.status import Status
 from core.views.topology_map.container_names import HASH, ContainerNames
 
@@ -20,26 +20,13 @@ Item = dict[str, Any]  # JSON of any kind
 
 def hosts(status: Status, facts: FactIndex) -> list[Item]:
     """Return this host, then the others by nickname, omitting those that have left or were removed. O(all facts)."""
-    containers, hops = _containers(status, facts), dict(status.mesh.next_hops)
-    owners = {owner.peer for owner in (() if status.ipam is None else status.ipam.owners)}
-    removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}
-    nicknames = {peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers}
+    states, hops, nicknames = host_states(status, facts), dict(status.mesh.next_hops), _nicknames(status)
+    containers = _containers(status, attached_containers(status, facts, states, ContainerNames(status, facts)))
     direct = {line.peer: line for line in status.mesh.connections if line.state == "established"}
     members, items = members_by_peer(status), list[Item]()
-    for peer in status.mesh.peers:
+    for peer in (peer for peer in status.mesh.peers if peer.peer in states):
         name, line = peer.peer, direct.get(peer.peer)
         via = hops.get(name, name)
-        if name == status.config.peer:
-            state = "this host"
-        elif line is not None or via != name:
-            state = "connected"
-        elif name in owners or (name in containers and name not in removed):
-            state = "not connected"
-        else:
-            continue
-        member = members.get(name)
-        if member is not None and not member.is_member and state != "this host":
-            state = "revoked" if member.is_revoked else "not admitted"
         attributes = {} if line is None else dict(line.attributes)
         items.append(
             {
@@ -47,25 +34,42 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
                 "NickName": nicknames[name],
                 "Version": peer.version,
                 "Ephemeral": peer.is_ephemeral,
-                "State": state,
+                "State": states[name],
                 "Address": "" if line is None else line.address.rpartition(":")[0].strip("[]"),
                 "Transport": attributes.get("name", ""),
                 "Encrypted": attributes.get("encrypted"),
                 "Via": "" if via == name else nicknames.get(via, via),
                 **_quality(status.link_quality.get(name) or LinkQuality()),
-                **({"Locked": True, "AdmittedBy": admitter_of(member)} if is_locked(status) else {}),
+                **({"Locked": True, "AdmittedBy": admitter_of(members.get(name))} if is_locked(status) else {}),
                 "Containers": containers.get(name, []),
             }
         )
     return sorted(items, key=lambda host: (host["Name"] != status.config.peer, host["NickName"]))
 
 
-def public_part(items: list[Item]) -> list[Item]:
-    """Return a result of `hosts` without what the web UI does not show to local users: the state of containers."""
+def projects(status: Status, facts: FactIndex) -> list[Item]:
+    """Return the services of all Compose projects. O(all facts)."""
+    states, nicknames = host_states(status, facts), _nicknames(status)
+    attached = attached_containers(status, facts, states, ContainerNames(status, facts))
     return [
-        host | {"Containers": [{key: item[key] for key in item if key != "State"} for item in host["Containers"]]}
-        for host in items
+        {
+            "Project": service.project,
+            "Service": service.name,
+            "Ready": service.ready,
+            "Total": len(service.replicas),
+            "Hosts": sorted(nicknames[peer] for peer in service.peers),
+            "Networks": list(service.networks),
+            "Containers": [
+                {"Name": replica.name, "Host": nicknames[replica.peer], "State": replica.state}
+                for replica in service.replicas
+            ],
+        }
+        for service in compose_services(facts, states, attached)
     ]
+
+
+def _nicknames(status: Status) -> dict[PeerName, str]:
+    return {peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers}
 
 
 def _quality(quality: LinkQuality) -> Item:
@@ -73,22 +77,26 @@ def _quality(quality: LinkQuality) -> Item:
     return {"RoundTripMS": round_trip_ms, "Loss": quality.loss}
 
 
-def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
-    container_names = ContainerNames(status, facts)
+def _containers(status: Status, attached: Iterable[AttachedContainer]) -> dict[PeerName, list[Item]]:
     in_dns: dict[tuple[PeerName, str], OrderedSet[str]] = {}
     for entry in status.names:
         # A hostname that Docker generated says nothing about its container.
         if not HASH.fullmatch(entry.name.partition(".")[0]):
             in_dns.setdefault((entry.peer, entry.container), OrderedSet()).add(entry.name.removesuffix("."))
-    addresses: dict[tuple[PeerName, str], list[str]] = {}
-    for peer, key, record in facts.all(AttachmentRecord):
-        addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)
     by_peer: dict[PeerName, list[Item]] = {}
-    records = by_holder(facts)
-    for (peer, container), cidrs in addresses.items():
-        name = status.workloads.get(container) or container_names.name_of(peer, container)
-        names = list(in_dns.get((peer, container), ()))
-        state = state_of(records.get((peer, container)))
-        item = {"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names, "State": state}
-        by_peer.setdefault(peer, []).append(item)
+    for container in attached:
+        peer, holders = container.peer, container.holders
+        by_peer.setdefault(peer, []).append(
+            {
+                "ID": holders[0],
+                "Name": status.workloads.get(holders[0]) or container.name,
+                "Addresses": list(container.addresses),
+                "DNSNames": list(dict.fromkeys(name for holder in holders for name in in_dns.get((peer, holder), ()))),
+                "State": container.state,
+                "Project": container.project,
+                "Service": container.service,
+                "Networks": list(container.networks),
+                "IDs": list(holders),
+            }
+        )
     return by_peer

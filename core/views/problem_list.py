@@ -1,29 +1,59 @@
-"""Derives a list of problems from a host's status, each with a code, a severity and advice for the operator.
+"""Builds the one list of problems that `weave status`, `ls`, `doctor`, the web UI and the metrics show.
 
-The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all use this list. The severity, called the
-verdict, is `wrong` for a definite fault, and `look` for a problem that may be intended or transient. Verdict and advice
-depend only on the code (`core.health.problems`), never on the wording of a message.
+It has what the components report, and what follows from the status and the facts. The level, called the verdict, is
+`wrong` for a definite fault, and `look` for a problem that may be intended or transient. A network that delivers all
+traffic has no problem: a relay or the sleeve is only a notice (`info`). Verdict and advice depend on the kind
+(`core.health.problems`), never on the wording of a message.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from core.config import Config
 from core.defaults import DNS_SERVER
+from core.facts.index import FactIndex
 from core.health.diagnostic import ERROR, INFO, PEER_NAME, WARNING, ReportedProblem
 from core.health.link_quality import loss_text
 from core.health.problems import Problem
+from core.mesh.build_status import NO_AGENT
 from core.mesh.capacity import REMEDY, nearly_full_warning
 from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
+from core.views import container_findings
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
+from core.views.containers import CONNECTED, NOT_CONNECTED, THIS_HOST, host_states
+from core.views.past_status import NOT_IN_HISTORY
+from core.views.shared_dns_names import shared_name_problems
 from core.views.status import Status
 
 NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 """Failed connections that are harmless, or that an alarm reports already."""
+NOT_AN_AGENT = (*NO_AGENT, Problem.NOT_A_PEER, Problem.HANDSHAKE_TIMEOUT, Problem.UNEXPECTED_PEER)
+"""Failures that a NAT, a firewall or a port scanner causes. Others show an agent that is set up wrongly."""
+
+
+def all_problems(status: Status, facts: FactIndex, more: Iterable[ReportedProblem] = ()) -> list[ReportedProblem]:
+    """Return all problems, including `more`: errors first, then unreachable hosts. O(all facts)."""
+    states = host_states(status, facts)
+    reached = {peer: None for peer, state in states.items() if state in (THIS_HOST, CONNECTED)}
+    lost: dict[str, str] = {
+        peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers if states.get(peer.peer) == NOT_CONNECTED
+    }
+    problems = (
+        *_with_unreachable_hosts(list_problems(status), lost),
+        *container_findings.unhealthy_containers(facts, reached),
+        *container_findings.split_volumes(facts, reached),
+        *container_findings.differing_replicas(facts, reached),
+        *container_findings.unshared_labels(facts),
+        *shared_name_problems(status, facts),
+        *more,
+    )
+    # An alarm may repeat a failed kernel operation, which comes later and has advice.
+    distinct = {problem.result: problem for problem in problems}.values()
+    return sorted(distinct, key=lambda item: (item.verdict != ERROR, item.kind != Problem.PEER_UNREACHABLE))
 
 
 def alarms(status: Status) -> tuple[str, ...]:
@@ -41,16 +71,32 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
         for item in status.kernel
     )
     problems += (*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status))
-    problems += (*_unused_subnets(status), *_lossy_links(status))
-    if warning := nearly_full_warning(status.config, status.origins):
-        problems.append(ReportedProblem(WARNING, "peers", warning, REMEDY, code=Problem.NEARLY_FULL))
+    problems += _lossy_links(status)
+    if text := nearly_full_warning(status.config, status.origins):
+        problems.append(ReportedProblem(WARNING, "peers", text, REMEDY, code=Problem.NEARLY_FULL))
     listed = dict.fromkeys(problem for problem in problems if problem.verdict != INFO)
     return tuple(sorted(listed, key=lambda problem: problem.verdict != ERROR))
 
 
 def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
-    """Return the suggestions that are no problems. They have the verdict `info`, and only `weave doctor` shows them."""
-    return tuple(notice for notice in (*_unused_subnets(status), *_unlocked(status)) if notice.verdict == INFO)
+    """Return the suggestions that are no problems. They have the verdict `info`."""
+    notices = (*_connections(status), *_unused_subnets(status), *_unlocked(status))
+    return tuple(notice for notice in notices if notice.verdict == INFO)
+
+
+def _with_unreachable_hosts(problems: Iterable[ReportedProblem], lost: Mapping[str, str]) -> Iterator[ReportedProblem]:
+    """Report each unreachable host once, with its failed connection if there is one. `lost` has their nicknames."""
+    left = dict(lost)
+    for problem in problems:
+        if name := left.pop(problem.peer, ""):
+            text = f"{name} is unreachable: {problem.result}"
+            advice = "; if it is, ".join(filter(None, (f"check that {name} is up", problem.advice)))
+            yield replace(problem, result=text, advice=advice, kind=Problem.PEER_UNREACHABLE, subject=name)
+        else:
+            yield problem
+    for peer, name in left.items():
+        text, advice = f"{name} is unreachable", "check that it is up, and run 'weave doctor' there"
+        yield ReportedProblem(WARNING, "peers", text, advice, peer, kind=Problem.PEER_UNREACHABLE, subject=name)
 
 
 def _unlocked(status: Status) -> Iterator[ReportedProblem]:
@@ -90,6 +136,8 @@ def _connections(status: Status) -> Iterator[ReportedProblem]:
     seen = {_host(line): None for line in lines if line.peer is not None}
     peers = status.mesh.peers if any(line.peer is None for line in lines) else ()
     peer_at = {_host(link): link.peer for peer in peers for link in peer.links}
+    routed = dict(status.mesh.next_hops)
+    reached = {peer.peer for peer in peers if peer.is_reachable and peer.peer in routed}
     for line in lines:
         if line.peer is not None:
             yield from _link(status, line)
@@ -97,7 +145,10 @@ def _connections(status: Status) -> Iterator[ReportedProblem]:
             yield from _departed(line)
         elif line.state != "pending" and (line.outbound or _host(line) not in seen):
             seen[_host(line)] = None
-            yield replace(_no_connection(line, status.config.port), peer=peer_at.get(_host(line), ""))
+            peer = line.expected or peer_at.get(_host(line)) or ""
+            is_harmless = line.code in NOT_AN_AGENT and (peer in reached or not line.outbound)
+            problem = _no_connection(line, status.config.port)
+            yield replace(problem, verdict=INFO if is_harmless else WARNING, peer=peer, subject=_host(line))
 
 
 def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
@@ -110,56 +161,57 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
     if Problem.ENCRYPTION_CHANGING in causes:
         text = f"{name}: {line.why}"
     elif line.state != "established":
-        text = f"{name} is connected, but container traffic does not pass ({line.why or 'not probed yet'})"
+        text = f"container traffic to {name} does not pass ({line.why or 'not probed yet'})"
         verdict = WARNING if is_probing or line.peer in dict(status.mesh.next_hops) else ERROR
     elif any(code is not Problem.TRANSPORT_DISABLED for code in line.path_codes):
-        text = f"traffic to {name} uses the slower {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
+        text = f"traffic to {name} uses the transport {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
+        verdict = INFO if attributes["name"] == "sleeve" else WARNING
     else:
         return
     causes = causes or [Problem.NOT_PROBED if is_probing else Problem.TRANSPORT_DISABLED]
-    yield ReportedProblem(
-        verdict, "peers", text, advice_for(causes, _host(line), status.config.port), line.peer, code=causes[0]
-    )
+    advice = advice_for(causes, _host(line), status.config.port)
+    yield ReportedProblem(verdict, "peers", text, advice, line.peer, code=causes[0], subject=name)
 
 
 def _lossy_links(status: Status) -> Iterator[ReportedProblem]:
     lines = {line.peer: line for line in status.mesh.connections if line.state == "established"}
     for peer, quality in status.link_quality.items():
         if quality.is_loss_lasting and (line := lines.get(peer)) is not None:
-            text = f"the link to {line.nickname or peer} keeps losing packets: {loss_text(quality)} of round trips"
+            name = line.nickname or peer
+            text = f"the link to {name} keeps losing packets: {loss_text(quality)} of round trips"
             advice = advice_for((Problem.PACKET_LOSS,), _host(line), status.config.port)
-            yield ReportedProblem(WARNING, "peers", text, advice, peer, code=Problem.PACKET_LOSS)
+            yield ReportedProblem(WARNING, "peers", text, advice, peer, code=Problem.PACKET_LOSS, subject=name)
 
 
 def _unused_subnets(status: Status) -> Iterator[ReportedProblem]:
     for unused in status.mesh.unused_subnets:
-        verdict, text, advice = _describe_unused_subnet(unused, status.config)
-        yield ReportedProblem(verdict, "peers", text, advice, unused.peer, code=Problem.SHARED_SUBNET)
+        text, advice = _describe_unused_subnet(unused, status.config)
+        yield ReportedProblem(INFO, "peers", text, advice, unused.peer, code=Problem.SHARED_SUBNET, subject=unused.name)
 
 
-def _describe_unused_subnet(unused: UnusedSubnet, config: Config) -> tuple[str, str, str]:
-    """Return the verdict, the text and the advice."""
+def _describe_unused_subnet(unused: UnusedSubnet, config: Config) -> tuple[str, str]:
+    """Return the text and the advice. Two private networks often have the same subnet, so this is no problem."""
     name, target = unused.name, unused.target
     connect = f"'weave connect {target.host if target.port == config.port else shlex.quote(str(target))}'"
     if unused.connected_at:
         text = (
             f"{name} is connected at {unused.connected_at}, but its address {target.host} is in a subnet of this host"
         )
-        return INFO, text, f"to use that subnet, run {connect} here, and connect to this host's address on {name}"
+        return text, f"to use that subnet, run {connect} here, and connect to this host's address on {name}"
     text = f"traffic to {name} is relayed, although its address {target.host} is in a subnet of this host"
     if unused.failure is not None:
         advice = f"if both hosts are on that network, open {ports_text(target.port)} on {name}, then run {connect}"
-        return WARNING, f"{text}: no connection could be made there", advice
-    # With a password, only an option, an older version or a lower MTU keeps the hosts from connecting on their own.
-    is_intended = config.has_password or not config.discovery
-    return INFO if is_intended else WARNING, text, f"if both hosts are on that network, run {connect}"
+        return f"{text}: no connection could be made there", advice
+    return text, f"if both hosts are on that network, run {connect}"
 
 
 def _departed(line: ConnectionStatus) -> Iterator[ReportedProblem]:
     """Yield a departed host that the operator has named. Other targets disappear without any action."""
     if line.named_as:
         advice = f"run 'weave forget {shlex.quote(line.named_as)}', unless a host will be launched there again"
-        yield ReportedProblem(WARNING, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
+        yield ReportedProblem(
+            WARNING, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code, subject=line.named_as
+        )
 
 
 def _no_connection(line: ConnectionStatus, own_port: int) -> ReportedProblem:
@@ -182,25 +234,31 @@ def _containers(status: Status) -> Iterator[ReportedProblem]:
     waiting = () if status.ipam is None else status.ipam.pending
     for wait in waiting:
         text = f"{wait.ident} is waiting for an address: {wait.why}"
-        yield ReportedProblem(WARNING, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
+        yield ReportedProblem(
+            WARNING, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING, subject=wait.ident
+        )
     known = {wait.ident: None for wait in waiting}
     for item in status.attachments:
-        if item.waits_for and item.container not in known:
+        if item.waits_for not in ("", NOT_IN_HISTORY) and item.container not in known:
             text = f"the interface of {item.container} is not up: {item.waits_for}"
-            yield ReportedProblem(WARNING, "containers", text, code=Problem.INTERFACE_DOWN)
+            yield ReportedProblem(WARNING, "containers", text, code=Problem.INTERFACE_DOWN, subject=item.container)
 
 
 def _services_and_policies(status: Status) -> Iterator[ReportedProblem]:
     for service in status.services:
         if service.problem:
             text = f"{service.name}: {service.problem}"
-            yield ReportedProblem(WARNING, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
+            yield ReportedProblem(
+                WARNING, "services", text, "see 'weave service ls'", code=Problem.SERVICE, subject=service.name
+            )
     if status.policy is None:
         return
     for policy in status.policy.policies:
         if policy.problem:
             text = f"{policy.name}: {policy.problem}"
-            yield ReportedProblem(WARNING, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
+            yield ReportedProblem(
+                WARNING, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID, subject=policy.name
+            )
     if status.policy.problem:
         text = f"this host enforces stricter rules than the policies specify: {status.policy.problem}"
         yield ReportedProblem(WARNING, "policy", text, code=Problem.POLICY_STRICTER)

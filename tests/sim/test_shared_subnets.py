@@ -12,7 +12,7 @@ from bench.released_agent import Release
 from core.effects import Dial
 from core.events import Connect, Forget, Received, UnderlayChanged
 from core.facts.types import ForgottenRecord, SubnetPeerRecord
-from core.health.diagnostic import INFO, WARNING
+from core.health.diagnostic import INFO
 from core.health.problems import Problem
 from core.replica import Replica
 from core.views.problem_list import list_notices, list_problems
@@ -318,7 +318,7 @@ def test_without_a_password_the_doctor_names_the_command() -> None:
     network.perform(Kill(BOB), Cut(ANN, BOB), Cut(BOB, ANN), Start(BOB))
     network.wait(90_000)
     advice = f"if both hosts are on that network, run 'weave connect {address_of(BOB)}'"
-    assert reports(network, ANN) == [(WARNING, advice)]
+    assert reports(network, ANN) == [(INFO, advice)]
 
 
 def test_firewall_on_the_lan_is_reported() -> None:
@@ -326,7 +326,7 @@ def test_firewall_on_the_lan_is_reported() -> None:
     network = network_of(hosts, walls=((ANN, BOB), (BOB, ANN)))
     network.wait(30_000)
     ((verdict, advice),) = reports(network, ANN)
-    assert verdict == WARNING
+    assert verdict == INFO
     assert "open TCP 6783, UDP 6783 and UDP 6784 on bob" in advice
 
 

@@ -1,4 +1,4 @@
-"""The checks of `weave doctor` that concern containers: attachment, published ports and shared DNS names."""
+"""The checks of `weave doctor` that concern containers: their attachment and their published ports."""
 
 from __future__ import annotations
 
@@ -7,10 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from adapters.shared.agent_client import RouteNotFound, send_request
+from adapters.shared.agent_client import send_request
 from adapters.shared.docker.client import DockerError, Missing, checked
 from adapters.shared.docker.container import parse_container
-from adapters.shared.docker.findings import fetch_container_findings
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.socket_activation import SocketHolders
@@ -26,8 +25,6 @@ def container_findings(control: Path, proxy: ProxyOptions | None, *, has_proxy: 
 
     `proxy` has Docker's address. Without `has_proxy`, only the containers on the plugin's networks are checked.
     """
-    yield from _shared_names(control)
-    yield from fetch_container_findings(control)
     if proxy is None:
         return
     kind, _, path = proxy.docker.partition("://")
@@ -39,19 +36,6 @@ def container_findings(control: Path, proxy: ProxyOptions | None, *, has_proxy: 
         yield Finding(
             WARNING, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
         )
-
-
-def _shared_names(control: Path) -> Iterator[Finding]:
-    try:
-        shared = json.loads(send_request(control, "GET", "/shared-names", timeout_s=TIMEOUT_S))
-    except RouteNotFound:
-        # The agent is older, which another check reports.
-        return
-    for name, projects in shared.items():
-        result = f"{name.rstrip('.')} resolves to containers of several Compose projects: {', '.join(projects)}"
-        domain = name.partition(".")[2].rstrip(".")
-        advice = f"unless that is intended, set 'domainname: PROJECT.{domain}' for the services of each project"
-        yield Finding(WARNING, "names", result, advice)
 
 
 def _attached(control: Path) -> dict[str, list[str]]:

@@ -36,6 +36,7 @@ from adapters.shared.peer_address import start_lookups
 from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.problems import TIMEOUT_S, fetch_notices, fetch_problems
 from core.health.diagnostic import ERROR, OK, WARNING, Finding, ReportedProblem
+from core.health.problems import Problem
 from core.views.problem_list import ports_text
 
 CNI_EXTENSIONS = (".conf", ".conflist", ".json")
@@ -81,7 +82,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     if settings.config.is_node:
         yield check_pod_network(Path(install.NETWORKS))
     if warning := etc_default_weave.read().permission_warning():
-        yield Finding(WARNING, "configuration", warning)
+        yield Finding(WARNING, "configuration", warning, kind=Problem.CONFIGURATION)
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
@@ -108,8 +109,9 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
             *(ReportedProblem(ERROR, "agent", text) for text in texts),
             ReportedProblem(WARNING, "peers", f"not checked: {error}"),
         ]
-    reachable = ping.answering([problem.host_to_ping for problem in problems if problem.host_to_ping])
-    for problem in problems:
+    listed = [*problems, *fetch_notices(settings.socket)]
+    reachable = ping.answering([problem.host_to_ping for problem in listed if problem.host_to_ping])
+    for problem in listed:
         result, advice = with_short_ids(problem.result), problem.advice
         if problem.host_to_ping in reachable:
             result += ", but the host responds to ping: a firewall rejects the connection"
@@ -117,7 +119,6 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
         yield Finding(
             problem.verdict, problem.what, result, advice, code=problem.code, kind=problem.kind, subject=problem.subject
         )
-    yield from _notices(settings)
     if not any(problem.what == "peers" for problem in problems):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
         yield Finding(OK, "peers", f"connections: {count}, total peers: {len(report['Router']['Peers'])}")
@@ -129,17 +130,6 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     yield from container_findings(settings.socket, settings.proxy if uses_docker else None, has_proxy=bool(listen))
     if not settings.config.is_node and not (settings.runtime / MARKER).exists():
         yield from _next_boot(settings)
-
-
-def _notices(settings: Settings) -> list[Finding]:
-    """Return the agent's suggestions; versions up to 0.7.1 have none. Raises: AgentError."""
-    try:
-        notices = json.loads(send_request(settings.socket, "GET", "/notices", timeout_s=TIMEOUT_S))
-    except RouteNotFound:
-        return []
-    return [
-        Finding(item["verdict"], item["what"], item["result"], item["advice"], code=item["code"]) for item in notices
-    ]
 
 
 def _proxy_addresses(settings: Settings) -> list[str]:

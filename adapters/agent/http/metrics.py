@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from core.health.diagnostic import LEVELS, ReportedProblem
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
 from core.ipam.status import IpamStatus
@@ -37,6 +39,10 @@ HOST_METRICS = {
     "weave_connections": Definition("Number of peer-to-peer connections.", ("encryption", "state", "type")),
     "weave_connection_terminations_total": Definition("Number of peer-to-peer connections terminated."),
     "weave_alarms": Definition("Number of active alarms, as listed by `weave status`."),
+    "weave_problems": Definition(
+        "Number of problems that `weave doctor` gets from the agent. A kind without any has no series.",
+        ("check", "kind", "level"),
+    ),
     "weave_kernel_troubles": Definition("Number of kernel objects that could not be configured."),
     "weave_facts": Definition("Number of live facts stored, from all peers."),
     "weave_dns_entries": Definition("Number of DNS entries."),
@@ -81,7 +87,7 @@ SECTIONS = (
     ("Host", "", HOST_METRICS),
     (
         "Peers",
-        "A figure that is [unknown](../how-to/link-quality.md#how-it-is-measured) has no series. In a "
+        "A figure that is [unknown](../how-to/monitoring.md#latency-and-loss) has no series. In a "
         "[large network](../explanation/large-networks.md), traffic is reported only for neighbours.",
         PEER_METRICS,
     ),
@@ -100,9 +106,10 @@ class Metrics:
         self._registry.register(self._collector)
         ProcessCollector(registry=self._registry)
 
-    def text(self, status: Status, counters: Counters) -> bytes:
+    def text(self, status: Status, problems: Sequence[ReportedProblem], counters: Counters) -> bytes:
         """Return all metrics in the Prometheus text format."""
         self._collector.status, self._collector.counters = status, counters
+        self._collector.problems = problems
         return TRAILING_ZERO.sub(b"", generate_latest(self._registry))
 
 
@@ -124,6 +131,7 @@ class _StatusCollector(Collector):
     def __init__(self) -> None:
         self.status: Status | None = None
         """The current status."""
+        self.problems: Sequence[ReportedProblem] = ()
         self.counters = Counters()
         """The most recently read counters."""
 
@@ -132,7 +140,7 @@ class _StatusCollector(Collector):
         if status is None:
             # The registry calls `collect` at registration, to discover the metric names.
             return
-        yield from _families(HOST_METRICS, _host_samples(status))
+        yield from _families(HOST_METRICS, (*_host_samples(status), *_problem_samples(self.problems)))
         yield from _families(PEER_METRICS, _peer_samples(status))
         yield from _families(DATAPATH_METRICS, _datapath_samples(self.counters))
         if status.ipam is not None:
@@ -164,6 +172,11 @@ def _host_samples(status: Status) -> Iterator[Sample]:
     yield "weave_services", (), len(status.services)
     yield "weave_services_silent", (), sum(not service.answering for service in status.services)
     yield "weave_service_endpoints", (), sum(service.answering for service in status.services)
+
+
+def _problem_samples(problems: Iterable[ReportedProblem]) -> Iterator[Sample]:
+    counts = Counter((problem.what, str(problem.kind), LEVELS[problem.verdict]) for problem in problems)
+    return (("weave_problems", labels, count) for labels, count in sorted(counts.items()))
 
 
 def _peer_samples(status: Status) -> Iterator[Sample]:

@@ -19,7 +19,6 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
-from core.views.hosts import public_part
 from core.views.problem_list import list_notices, list_problems
 from core.views.status import Status
 
@@ -37,7 +36,8 @@ class StatusRoutes(AgentPart):
         self._status = status
         self._kernel = kernel
         self._reports = Shared(self._make_report)
-        self._public_hosts = Shared(self._list_public_hosts)
+        self._hosts = Shared(self._list_hosts)
+        self._projects = Shared(self._list_projects)
         self._writing = BackgroundWork("report", 1)
         self._rendering = BackgroundWork("templates", TEMPLATES_MAX)
 
@@ -65,6 +65,7 @@ class StatusRoutes(AgentPart):
         yield from routes_for(
             Audience.READERS,
             [
+                ("GET", "/status-blocks", self._text_handler(partial(self._status_text, has_problems=False))),
                 ("GET", "/version", self._show_version),
                 ("GET", "/peers", self._json_handler(report_excerpts.peers_json)),
                 ("GET", "/waiting", self._json_handler(report_excerpts.waiting_json)),
@@ -72,7 +73,8 @@ class StatusRoutes(AgentPart):
                 ("GET", "/alarms", self._json_handler(report_excerpts.alarms_json)),
             ],
         )
-        yield Route("GET", "/hosts/public", self._show_public_hosts, Audience.READERS)
+        yield Route("GET", "/hosts/public", self._show_hosts, Audience.READERS)
+        yield Route("GET", "/projects", self._show_projects, Audience.READERS)
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
         yield Route("GET", "/shared-names", self._show_shared_names, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
@@ -110,8 +112,8 @@ class StatusRoutes(AgentPart):
         is_ready = self._status.is_ready
         return web.Response(text="ok\n") if is_ready else web.Response(status=503, text="not ready yet\n")
 
-    def _status_text(self, status: Status) -> str:
-        return status_text.status_text(status, self._status.entries())
+    def _status_text(self, status: Status, *, has_problems: bool = True) -> str:
+        return status_text.status_text(status, self._status.entries(), has_problems=has_problems)
 
     async def _read_report(self) -> Callable[[], dict[str, Any]]:
         """Return a function that computes the report; it may run on any thread."""
@@ -144,8 +146,8 @@ class StatusRoutes(AgentPart):
         return Metrics()
 
     async def _show_metrics(self, _request: web.Request) -> web.Response:
-        snapshot = await self._status.snapshot()
-        body = self._metrics.text(snapshot.status, await self._kernel.counters())
+        status = (await self._status.snapshot()).status
+        body = self._metrics.text(status, self._status.problems(status), await self._kernel.counters())
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4"})
 
     async def _show_attachments(self, _request: web.Request) -> web.Response:
@@ -156,27 +158,36 @@ class StatusRoutes(AgentPart):
         return web.json_response(dict((await self._status.snapshot()).status.workloads))
 
     async def _show_problems(self, request: web.Request) -> web.Response:
-        """Include newer fields only on request: older `weave` commands reject unknown fields."""
-        omitted = [key for key in ("code", "kind") if request.query.get(key) != "true"]
-        omitted += ["subject"] if "kind" in omitted else []
+        """Return the whole list with `kind=true`.
+
+        Older `weave` commands reject unknown fields, and fetch the problems of containers from other routes.
+        """
+        snapshot = await self._status.snapshot()
+        if request.query.get("kind") == "true":
+            return web.json_response(text=await snapshot.text("problems", self._problems_json))
+        omitted = ("kind", "subject", *(() if request.query.get("code") == "true" else ("code",)))
 
         def as_json(status: Status) -> str:
             problems = map(asdict, list_problems(status))
             return json.dumps([{key: problem[key] for key in problem if key not in omitted} for problem in problems])
 
-        text = await (await self._status.snapshot()).text(f"troubles/{omitted}", as_json)
-        return web.json_response(text=text)
+        return web.json_response(text=await snapshot.text(f"troubles/{omitted}", as_json))
+
+    def _problems_json(self, status: Status) -> str:
+        return json.dumps([asdict(problem) for problem in self._status.problems(status)])
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
-        await self._status.measure_links()
-        return web.json_response(self._status.hosts())
+        return web.json_response(text=await self._hosts.get())
 
-    async def _show_public_hosts(self, _request: web.Request) -> web.Response:
-        return web.json_response(text=await self._public_hosts.get())
-
-    async def _list_public_hosts(self) -> str:
+    async def _list_hosts(self) -> str:
         await self._status.measure_links()
-        return json.dumps(public_part(self._status.hosts()))
+        return json.dumps(self._status.hosts())
+
+    async def _show_projects(self, _request: web.Request) -> web.Response:
+        return web.json_response(text=await self._projects.get())
+
+    async def _list_projects(self) -> str:
+        return json.dumps(self._status.projects())
 
     async def _show_shared_names(self, _request: web.Request) -> web.Response:
         return web.json_response(self._status.shared_names())

@@ -5,7 +5,7 @@ Scripts for Weave Net parse these lines, so their format must not change.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
 from adapters.agent.http.sanitize import lines_of
@@ -14,6 +14,7 @@ from adapters.shared.container_ids import with_short_ids
 from core.config import WEAVE_NET
 from core.defaults import ENDPOINT
 from core.dns.status import NameStatus
+from core.health.diagnostic import WARNING
 from core.ipam.address_range import amount
 from core.ipam.status import OwnerStatus, PartStatus
 from core.mesh.status import ConnectionStatus
@@ -25,34 +26,42 @@ from core.views.status import Status
 
 STATES = ("established", "pending", "retrying", "failed", "connecting", "departed")
 LABEL_WIDTH = 15
+PROBLEM_LABELS = ("Alarm", "Warning", "Trouble")
+Block = Sequence[tuple[str, str]]
+"""Labels and values. A block that has nothing but its heading is not shown."""
 
 
-def status_text(status: Status, parts: Iterable[Entry] = ()) -> str:
-    """Return `weave status` without the surrounding blank lines. `parts` are the entries of the agent's components."""
-    blocks = [_block(("Version", f"{status.config.version} (version check update disabled)"))]
-    if lines := alarms(status):
-        blocks.append(_block(("Service", "alarms"), *(("Alarm", alarm) for alarm in lines)))
+def status_text(status: Status, parts: Iterable[Entry] = (), *, has_problems: bool = True) -> str:
+    """Return `weave status` without the surrounding blank lines. `parts` are the entries of the agent's components.
+
+    At a terminal, the command lists the problems itself, and requests the blocks without them.
+    """
+    blocks: list[Block] = [[("Version", f"{status.config.version} (version check update disabled)")]]
+    blocks.append([("Service", "alarms"), *(("Alarm", line) for line in alarms(status))])
+    warnings = (problem.text for problem in status.problems if problem.verdict == WARNING)
+    blocks.append([("Service", "warnings"), *(("Warning", line) for line in warnings)])
     blocks.append(_router(status))
     if status.ipam is not None:
         blocks.append(
-            _block(
+            [
                 ("Service", "ipam"),
                 ("Status", status.ipam.state),
                 ("Range", status.ipam.universe),
                 ("DefaultSubnet", status.ipam.default_subnet),
-            )
+            ]
         )
     if status.config.dns:
-        blocks.append(_block(*_dns(status)))
-    blocks += [_block(*entry.lines) for entry in parts]
+        blocks.append(list(_dns(status)))
+    blocks += (entry.lines for entry in parts)
     if status.services:
-        blocks.append(_block(*_services(status)))
+        blocks.append(list(_services(status)))
     if status.policy is not None:
-        blocks.append(_block(*_policies(status.policy)))
-    if status.kernel:
-        lines = tuple(f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel)
-        blocks.append(_block(("Service", "kernel"), *(("Trouble", line) for line in lines)))
-    return "\n".join(blocks)
+        blocks.append(list(_policies(status.policy)))
+    failures = (f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel)
+    blocks.append([("Service", "kernel"), *(("Trouble", line) for line in failures)])
+    if not has_problems:
+        blocks = [[pair for pair in block if pair[0] not in PROBLEM_LABELS] for block in blocks]
+    return "\n".join(_block_text(block) for block in blocks if any(label != "Service" for label, _ in block))
 
 
 def targets_text(status: Status) -> str:
@@ -161,7 +170,7 @@ def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
         yield "Trouble", f"this host is stricter than the policies: {policy.problem}"
 
 
-def _router(status: Status) -> str:
+def _router(status: Status) -> Block:
     mesh, config = status.mesh, status.config
     counts = dict.fromkeys(STATES, 0)
     for connection in mesh.connections:
@@ -170,7 +179,7 @@ def _router(status: Status) -> str:
     links = [link.established for peer in mesh.peers for link in peer.links]
     sums = [(sum(links), "established"), (len(links) - sum(links), "pending")]
     with_links = ", ".join(f"{count} {state}" for count, state in sums if count)
-    return _block(
+    return (
         ("Service", "router"),
         ("Protocol", f"weavenet {PROTOCOL_MIN}..{PROTOCOL_MAX}"),
         ("Name", f"{config.peer}({config.nickname})"),
@@ -195,7 +204,7 @@ def _connection(connection: ConnectionStatus) -> str:
     return f"{arrow} {connection.address:<21} {connection.state:<11} {info} {attributes}{why}"
 
 
-def _block(*pairs: tuple[str, str]) -> str:
+def _block_text(pairs: Block) -> str:
     return lines_of(f"{label:>{LABEL_WIDTH}}: {value}" for label, value in pairs)
 
 

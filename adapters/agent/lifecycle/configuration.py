@@ -11,6 +11,7 @@ import os
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
+from functools import cached_property
 
 from aiohttp import web
 
@@ -22,10 +23,14 @@ from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.join_token import resembles_token
 from adapters.shared.last_launch import record_data_directory
 from adapters.shared.launch.arguments import RESUME, VARIABLES
+from adapters.shared.options.docker_plugin import PluginOptions
+from adapters.shared.options.docker_proxy import is_there
 from adapters.shared.options.go_flags import words_of
-from adapters.shared.options.settings import launch_arguments
+from adapters.shared.options.settings import launch_arguments, parse
+from adapters.shared.options.values import SettingsError
 from adapters.shared.saved_config import Encryption, SavedConfig
-from core.health.diagnostic import ReportedProblem, alarm
+from core.defaults import DOCKER_ADDRESS, DOCKER_NETWORK
+from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 
@@ -33,6 +38,12 @@ PASSWORD_LOST = alarm(
     Problem.PASSWORD_LOST,
     "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join",
     "run 'weave set-password' with the password, or stop and launch again without it to confirm the change",
+)
+PLUGIN_OFF = warning(
+    Problem.DOCKER_PLUGIN_OFF,
+    "containers",
+    f"the Docker plugin is off, so the network {DOCKER_NETWORK} does not work: Docker was not running at the launch",
+    "run 'weave set --plugin=true'; if containers do not need the plugin, 'weave set --plugin=false'",
 )
 SYNC_POLL_S = 0.2
 
@@ -59,8 +70,12 @@ class Configuration(AgentPart):
         return (Route("GET", "/key-fingerprints", self._show_fingerprints, Audience.ROOT),)
 
     def problems(self) -> Iterator[ReportedProblem]:
-        """Yield the alarms of this start."""
+        """Yield the alarms of this start, and warnings about the unit's settings and a Docker that came later."""
         yield from self._alarms
+        if self._start.is_unit and (message := etc_default_weave.read().permission_warning()):
+            yield warning(Problem.CONFIGURATION, "configuration", message)
+        if self._start.settings.of(PluginOptions) is None and is_there(DOCKER_ADDRESS) and self._would_run_plugin:
+            yield PLUGIN_OFF
 
     def entry(self) -> Entry:
         """Return the options in effect. The peers are left out, because `weave status targets` has the current ones."""
@@ -73,8 +88,6 @@ class Configuration(AgentPart):
         if variables:
             lines.append(("Environment", _one_line(f"{name}={value}" for name, value in variables.items())))
         lines.append(("KeySource", source))
-        if start.is_unit and (warning := etc_default_weave.read().permission_warning()):
-            lines.append(("Warning", warning))
         return Entry(tuple(lines), "Configuration", {"Options": options, "Environment": variables, "KeySource": source})
 
     async def run(self) -> None:
@@ -101,11 +114,20 @@ class Configuration(AgentPart):
         if start.trial is None:
             return
         try:
-            warning = saved_config.write_unit_launch(start.trial, start.key if start.saves_key else None)
+            error_text = saved_config.write_unit_launch(start.trial, start.key if start.saves_key else None)
         except OSError as error:
-            warning = saved_config.unsaved_warning(saved_config.UNIT_DIRECTORY, error)
-        if warning:
-            self._log(LogLevel.WARNING, warning)
+            error_text = saved_config.unsaved_warning(saved_config.UNIT_DIRECTORY, error)
+        if error_text:
+            self._log(LogLevel.WARNING, error_text)
+
+    @cached_property
+    def _would_run_plugin(self) -> bool:
+        """Whether the same options enable the plugin now that Docker's socket exists."""
+        try:
+            return parse(password.split(self._start.args, {})[1], os.environ).of(PluginOptions) is not None
+        except SettingsError as error:
+            self._log(LogLevel.WARNING, f"the options of this agent are no longer valid: {error}")
+            return False
 
     def _after_start(self, saved: SavedConfig) -> SavedConfig:
         start = self._start

@@ -20,7 +20,8 @@ def doctor(args: list[str]) -> int:
     """Print the problems, or with `--json` all findings; return 1 if a check failed."""
     from adapters.agent.doctor.host_checks import effective_settings
 
-    findings = list(host.diagnose_host(effective_settings(last_settings())))
+    # The doctor and a running agent both check the permissions of /etc/default/weave.
+    findings = list(dict.fromkeys(host.diagnose_host(effective_settings(last_settings()))))
     print(
         json.dumps([asdict(finding) for finding in findings], indent=4)
         if args

@@ -6,18 +6,25 @@ past states. The web UI gets the snapshot as JSON (`GET /picture`); `draw` docum
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from itertools import islice
 
+from core.defaults import ENDPOINT
 from core.facts.index import FactIndex
-from core.facts.keys import read_attachment_key, read_link_key
-from core.facts.types import AttachmentRecord, LinkRecord
+from core.facts.keys import read_link_key
+from core.facts.types import LinkRecord
+from core.health.diagnostic import LEVELS, ReportedProblem, warning
+from core.health.problems import Problem
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
+from core.views.containers import NOT_CONNECTED, AttachedContainer, attached_containers, host_states
 from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
-from core.views.problem_list import alarms
+from core.views.problem_list import all_problems
+from core.views.projects import ComposeService, compose_services
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
 from core.views.topology_map.snapshot import Item, Section, Value
@@ -27,17 +34,21 @@ ITEMS_MAX = 40_000
 BORN_MAX = 253_402_300_799
 """Seconds; the end of the year 9999. An incarnation beyond it is no time of birth."""
 
+SHORT_ID_SIZE = 12
+
 Items = Iterable[tuple[str, Item]]
 
 
-def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
+def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] | None = None) -> dict[str, Section]:
     """Return the snapshot. `facts` holds the facts from which the status was built. O(all facts).
+
+    `problems` is the list of a running agent; by default it is derived from the status and the facts.
 
     A snapshot has these sections, each of which maps IDs to items:
 
     | Section | Id | Fields |
     |---|---|---|
-    | `host` | `me` | `peer nickname version universe domain in_sync has_password is_locked ring_state disk` |
+    | `host` | `me` | `peer nickname version universe domain in_sync has_password is_locked is_node ring_state disk` |
     | `peers` | name | as below |
     | `links` | `one` and `two`, ascending | `one two state transport encrypted mtu why outbound ends` |
     | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
@@ -46,14 +57,16 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
     | `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
-    | `alarms` | the text | `text hint` |
+    | `projects` | `project service` | `project service ready peers networks replicas` |
+    | `problems` | `kind subject number` | `kind level subject message advice peer order` |
 
     A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`,
     and `is_revoked`. In a locked network, its `admitted_by` is a nickname, or empty for the password; otherwise null.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
-    A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`.
+    A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`,
+    and `state project service networks holders`. One with several interfaces is listed under the first.
     `name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
     itself, if it has an address in the network, is among them as `weave:expose`.
 
@@ -62,27 +75,31 @@ def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
     the current state of local containers; otherwise they are null. `start` and `end` of a range are fractions of its
     `part`. Numbers beyond 2^53 are strings, because many JSON readers turn all numbers into floating point.
     """
+    states, names = host_states(status, facts), ContainerNames(status, facts)
+    attached = attached_containers(status, facts, states, names)
+    listed = all_problems(status, facts) if problems is None else problems
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
-        "peers": _peers(status),
+        "peers": _peers(status, states),
         "links": _links(status, facts),
         "tries": _tries(status),
-        "containers": _containers(status, facts),
+        "containers": _containers(status, attached, names),
         "names": _names(status),
         "services": _services(status),
         "policies": _policies(status),
         "ranges": () if status.ipam is None else _ranges(status.ipam),
-        "alarms": _alarms(status),
+        "projects": _projects(compose_services(facts, states, attached)),
+        "problems": _problems(_with_container_name(problem, status.config.peer, names) for problem in listed),
     }
     snapshot: dict[str, Section] = {}
-    cut: dict[str, Item] = {}
+    cut: list[ReportedProblem] = []
     for name, items in sections.items():
         rest = iter(items)
         snapshot[name] = dict(islice(rest, ITEMS_MAX))
         if next(rest, None) is not None:
             text = f"there are more than {ITEMS_MAX} {name}: the others are not shown"
-            cut[text] = {"text": text, "hint": "see 'weave report'"}
-    return {**snapshot, "alarms": {**snapshot["alarms"], **cut}} if cut else snapshot
+            cut.append(warning(Problem.UNKNOWN, "agent", text, "see 'weave report'", subject=name))
+    return {**snapshot, "problems": {**snapshot["problems"], **dict(_problems(cut))}} if cut else snapshot
 
 
 def link_id(one: str, other: str) -> str:
@@ -101,12 +118,13 @@ def _host(status: Status) -> Item:
         "in_sync": status.mesh.in_sync,
         "has_password": config.has_password,
         "is_locked": is_locked(status),
+        "is_node": config.is_node,
         "ring_state": "" if status.ipam is None else status.ipam.state,
         "disk": status.disk,
     }
 
 
-def _peers(status: Status) -> Iterator[tuple[str, Item]]:
+def _peers(status: Status, states: Mapping[PeerName, str]) -> Iterator[tuple[str, Item]]:
     owners = {owner.peer: owner for owner in (() if status.ipam is None else status.ipam.owners)}
     hops, members = dict(status.mesh.next_hops), members_by_peer(status)
     for peer in status.mesh.peers:
@@ -117,7 +135,7 @@ def _peers(status: Status) -> Iterator[tuple[str, Item]]:
                 "nickname": peer.nickname,
                 "version": peer.version,
                 "short_id": peer.short_id,
-                "is_reachable": peer.is_reachable,
+                "is_reachable": peer.is_reachable and states.get(peer.peer) != NOT_CONNECTED,
                 "is_me": peer.peer == status.config.peer,
                 "is_ephemeral": peer.is_ephemeral,
                 "is_revoked": member is not None and member.is_revoked,
@@ -197,30 +215,51 @@ def _tries(status: Status) -> Iterator[tuple[str, Item]]:
             )
 
 
-def _containers(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
+def _containers(status: Status, attached: Iterable[AttachedContainer], names: ContainerNames) -> Items:
     ours = {(item.container, item.ifname): item for item in status.attachments}
-    me = status.config.peer
-    names = ContainerNames(status, facts)
-    for peer, key, record in facts.all(AttachmentRecord):
-        container, ifname = read_attachment_key(key)
-        here = ours.get((container, ifname)) if peer == me else None
+    for item in attached:
+        peer, first = item.peer, item.interfaces[0]
+        here = ours.get((first.holder, first.ifname)) if peer == status.config.peer else None
         yield (
-            f"{peer}\t{container}\t{ifname}",
+            f"{peer}\t{first.holder}\t{first.ifname}",
             {
                 "peer": peer,
-                "container": container,
-                "name": names.name_of(peer, container),
-                "namespace": names.namespace_of(peer, container),
-                "ports": names.ports_of(peer, container),
-                "workload": status.workloads.get(container, ""),
-                "ifname": ifname,
-                "mac": record.mac,
-                "addresses": record.addresses,
-                "netns": record.netns,
-                "why": record.why,
-                "at_ms": _number(record.at_ms),
+                "container": first.holder,
+                "holders": item.holders,
+                "name": item.name,
+                "state": item.state,
+                "project": item.project,
+                "service": item.service,
+                "networks": item.networks,
+                "namespace": names.namespace_of(peer, first.holder) or item.project,
+                "ports": names.ports_of(peer, first.holder),
+                "workload": status.workloads.get(first.holder, ""),
+                "ifname": first.ifname,
+                "mac": first.record.mac,
+                "addresses": item.addresses,
+                "netns": first.record.netns,
+                "why": first.record.why,
+                "at_ms": _number(first.record.at_ms),
                 "is_up": None if here is None or here.waits_for == NOT_IN_HISTORY else here.is_up,
                 "waits_for": "" if here is None else here.waits_for,
+            },
+        )
+
+
+def _projects(services: Iterable[ComposeService]) -> Items:
+    for service in services:
+        replicas: tuple[Value, ...] = tuple(
+            {"peer": replica.peer, "name": replica.name, "state": replica.state} for replica in service.replicas
+        )
+        yield (
+            f"{service.project}\t{service.name}",
+            {
+                "project": service.project,
+                "service": service.name,
+                "ready": service.ready,
+                "peers": service.peers,
+                "networks": service.networks,
+                "replicas": replicas,
             },
         )
 
@@ -307,12 +346,32 @@ def _ranges(ipam: IpamStatus) -> Iterator[tuple[str, Item]]:
         )
 
 
-def _alarms(status: Status) -> Iterator[tuple[str, Item]]:
-    for text in alarms(status):
-        yield text, {"text": text, "hint": ""}
-    for failure in status.kernel:
-        text = f"{failure.what}: {failure.why}"
-        yield text, {"text": text, "hint": failure.hint}
+def _with_container_name(problem: ReportedProblem, me: PeerName, names: ContainerNames) -> ReportedProblem:
+    """Replace the ID of a local container in a problem's message with its name, or with a short ID."""
+    if problem.kind not in (Problem.ADDRESS_PENDING, Problem.INTERFACE_DOWN):
+        return problem
+    name = names.name_of(me, problem.subject) or problem.subject.removeprefix(ENDPOINT)[:SHORT_ID_SIZE]
+    return replace(problem, result=problem.result.replace(problem.subject, name, 1))
+
+
+def _problems(problems: Iterable[ReportedProblem]) -> Items:
+    """The ID omits the message, in which durations and counts change."""
+    seen = Counter[str]()
+    for order, problem in enumerate(problems):
+        key = f"{problem.kind}\t{problem.subject}"
+        seen[key] += 1
+        yield (
+            f"{key}\t{seen[key]}",
+            {
+                "kind": problem.kind,
+                "level": LEVELS[problem.verdict],
+                "subject": problem.subject,
+                "message": problem.result,
+                "advice": problem.advice,
+                "peer": problem.peer,
+                "order": order,
+            },
+        )
 
 
 def _number(count: int) -> int | str:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 
+from core.containers.index import by_holder
 from core.facts.index import FactIndex
-from core.facts.keys import read_workload_key
-from core.facts.types import WorkloadRecord
+from core.facts.keys import read_attachment_key, read_workload_key
+from core.facts.types import AttachmentRecord, WorkloadRecord
 from core.policy.workloads import VISIBLE
 from core.types import PeerName
 from core.views.status import Status
@@ -23,9 +24,15 @@ class ContainerNames:
 
     def __init__(self, status: Status, facts: FactIndex) -> None:
         domain = f".{status.config.domain}".lower()
+        self._records = by_holder(facts)
+        self._on_named_network = {
+            (peer, read_attachment_key(key)[0]) for peer, key, record in facts.all(AttachmentRecord) if record.network
+        }
         self._host_names: dict[tuple[str, str], list[str]] = {}
         for entry in status.names:
             name = entry.name[: -len(domain)] if entry.name.lower().endswith(domain) else entry.name.rstrip(".")
+            if (entry.peer, entry.container) in self._on_named_network:
+                name = name.rpartition(".")[0]
             self._host_names.setdefault((entry.peer, entry.container), []).append(name)
         self._hosts = {peer.peer: peer.nickname for peer in status.mesh.peers}
         self._workloads = {
@@ -35,9 +42,12 @@ class ContainerNames:
     def name_of(self, peer: PeerName, container: str) -> str:
         """Return the pod name, Docker name or hostname of a container, or an empty string.
 
-        A custom hostname takes precedence over the Docker name, because other containers use it to connect.
+        A custom hostname takes precedence over the Docker name, because other containers use it to connect. On a
+        named network, DNS names end in the network's name, so the Docker name is used.
         """
-        workload = self._workloads.get((peer, container))
+        record, workload = self._records.get((peer, container)), self._workloads.get((peer, container))
+        if record is not None and (peer, container) in self._on_named_network and _is_name(record.name):
+            return record.name
         workload_name = workload.name if workload is not None and _is_name(workload.name) else ""
         is_pod = workload is not None and workload.uid != container
         host_names = [name for name in self._host_names.get((peer, container), ()) if _is_name(name)]
@@ -45,6 +55,8 @@ class ContainerNames:
             return workload_name
         if host_names:
             return min(host_names, key=lambda name: (len(name), name))
+        if record is not None and _is_name(record.name):
+            return record.name
         # In a lab, a container's network namespace is prefixed with the names of the lab and the host.
         own = container.rpartition(f"-{self._hosts.get(peer, '')}.")[2]
         return own if _is_name(own) else ""

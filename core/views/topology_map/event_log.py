@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
+from core.health.problems import Problem
 from core.kernel.plan import EXPOSED
 from core.views.topology_map.snapshot import Item, Picture, Section
 
@@ -13,6 +14,8 @@ LINES_MAX = 100
 """The limit of entries for one comparison. A starting network causes thousands of changes at once."""
 SHOWN_MAX = 80
 """Characters of a name in a line."""
+REPORTED_ELSEWHERE = (Problem.PEER_UNREACHABLE, Problem.INTERFACE_DOWN, Problem.SERVICE)
+"""The problems that the events of hosts, containers and services cover."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +40,7 @@ def describe_changes(before: Picture, after: Picture) -> tuple[LogEntry, ...]:
 
 def _all(before: Picture, after: Picture) -> Iterator[LogEntry]:
     names = _Names(before.get("peers", {}), after.get("peers", {}))
-    parts = {"alarms": _alarm, "peers": _peer, "links": _link, "containers": _container, "services": _service}
+    parts = {"problems": _problem, "peers": _peer, "links": _link, "containers": _container, "services": _service}
     for section, describe in parts.items():
         old, new = before.get(section, {}), after.get(section, {})
         for key in dict.fromkeys((*old, *new)):
@@ -71,11 +74,11 @@ def _short(text: object) -> str:
     return str(text)[:SHOWN_MAX]
 
 
-def _alarm(_names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
-    if was is None:
-        yield f"alarm: {key}"
-    elif item is None:
-        yield f"resolved: {key}"
+def _problem(_names: _Names, _key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    known = item or was
+    assert known is not None, "one of the two is there"
+    if known["kind"] not in REPORTED_ELSEWHERE and None in (was, item):
+        yield f"{'resolved' if item is None else known['level']}: {known['message']}"
 
 
 def _peer(names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:

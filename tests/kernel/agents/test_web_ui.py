@@ -91,7 +91,7 @@ def test_web_ui_can_be_navigated_by_keyboard(page: Browser) -> None:
     page.press("Enter")
     page.press("Enter")
     panel = details(page, "CONTAINER")
-    for expected in ("web", "MAC", "ethwe", "Netns", "attach", "up"):
+    for expected in ("web", "MAC", "ethwe", "Netns", "attach", "ready"):
         assert expected in panel
     assert "web" in str(page.evaluate("document.getElementById('said').textContent")), "screen readers must announce it"
     page.press("Escape")

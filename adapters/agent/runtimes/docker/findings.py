@@ -1,4 +1,4 @@
-"""Serves the findings about Docker containers to `weave doctor` and `weave policy apply`."""
+"""Serves the findings about Docker containers to `weave policy apply`, and to the doctor of version 0.8."""
 
 from __future__ import annotations
 

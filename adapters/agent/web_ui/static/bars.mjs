@@ -2,13 +2,14 @@
 // image, because drawing thousands of them in every frame would be slow.
 
 import { cornerOf } from "./card.mjs";
+import { isReady } from "./format.mjs";
 
 const SPACES = 7; // colours of namespaces
 const CELL = { width: 40, height: 6 }; // size of a container in the image, between its sizes at low and high zoom
 const kept = new WeakMap(); // card → cached image and its inputs
 
 export function colourOf(colours, item, namespaces) {
-  if (item.is_up === false) return colours.lost;
+  if (!isReady(item)) return colours.lost;
   const space = namespaces.get(item.namespace);
   return space ? spaceColour(colours, space) : colours.container;
 }

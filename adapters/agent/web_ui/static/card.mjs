@@ -2,7 +2,7 @@
 // Zoomed out, a container is a bar; zoomed in, it shows its name, then also its address, ports and DNS names.
 
 import { HEAD, PAD } from "./layout.mjs";
-import { called, plain } from "./format.mjs";
+import { called, isReady, plain } from "./format.mjs";
 
 const TITLE = { min: 14, max: 32 }; // height in pixels of the screen
 const TINY = 44; // width of a card that has no room for a name
@@ -60,7 +60,7 @@ export function linesOf(model, key, item) {
   const ports = model.portsOf(key, item);
   const names = model.namesOfContainer(item).map(({ name }) => name.replace(/\.$/, ""));
   return [
-    item.waits_for && `waiting for ${item.waits_for}`,
+    item.waits_for ? `waiting for ${item.waits_for}` : !isReady(item) && item.state,
     item.addresses.map((address) => address.split("/")[0]).join(", "),
     ports.length && `port ${ports.join(", ")}`,
     item.namespace && `in ${item.namespace}`,

@@ -1,11 +1,11 @@
-// The rows of selectable chips above the hosts: namespaces, services and policies. They keep their position and size
-// while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
+// The rows of selectable chips above the hosts: projects or namespaces, services and policies. They keep their position
+// and size while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
 
 import { inOrder } from "./format.mjs";
 
 export const CHIP_FONT = "12px system-ui, sans-serif";
-const ROWS = [
-  ["namespaces", "Namespaces", (item) => item.name],
+const rowsOf = (model) => [
+  ["namespaces", `${model.groupKind}s`, (item) => item.name],
   ["services", "Services", (item) => `${item.name} :${item.port}`],
   ["policies", "Policies", (item) => item.name],
 ];
@@ -18,9 +18,9 @@ const TEXT_MAX = 180;
 export function shelfOf(model, width, measure) {
   const groups = [];
   // Chips at the beginning of a row are aligned vertically.
-  const widest = Math.max(...ROWS.map(([, title]) => measure(title, CHIP_FONT)));
+  const widest = Math.max(...rowsOf(model).map(([, title]) => measure(title, CHIP_FONT)));
   let [x, row] = [EDGE.left, 0];
-  for (const [section, title, textOf] of ROWS) {
+  for (const [section, title, textOf] of rowsOf(model)) {
     const items = [...model.section(section)];
     if (!items.length) continue;
     items.sort(([, one], [, other]) => inOrder(one.name, other.name));

@@ -1,10 +1,9 @@
 // The details panel: shows the selected item, or a summary of the network if nothing is selected.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, admittedBy, bytesPerSecond, called, count, percent, since, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, count, headline, inOrder, isReady, percent, readiness, since, transportOf } from "./format.mjs";
 
 const SHOWN_MAX = 60;
-const TRIES_MAX = 6;
 const SOME_MAX = 12;
 
 export class Details {
@@ -24,8 +23,11 @@ export class Details {
       policies: this.policy,
       namespaces: this.namespace,
       ranges: this.range,
+      problems: this.problem,
     };
-    if (thing && !item) {
+    if (thing && !item && thing.section === "problems") {
+      refill(this.parent, this.head("Problem", "Resolved"), this.problemList("Remaining problems"));
+    } else if (thing && !item) {
       refill(this.parent, this.head("Removed", thing.section === "containers" ? "container" : thing.key), element("p", {}, "This item no longer exists."));
     } else if (item && show[thing.section]) {
       refill(this.parent, show[thing.section].call(this, thing.key, item));
@@ -57,9 +59,10 @@ export class Details {
   network() {
     const { model } = this;
     const { host } = model;
-    const tries = [...model.section("tries").values()];
+    const tries = model.section("tries").size;
     return [
-      this.head("Network", host.domain ? host.domain.replace(/\.$/, "") : "weave", badge(host.in_sync ? "in sync" : "catching up", host.in_sync ? "good" : "warn")),
+      this.head("Network", host.domain ? host.domain.replace(/\.$/, "") : "weave"),
+      ...this.problemList("Problems"),
       facts([
         ["Seen from", host.peer && this.toPeer(host.peer)],
         ["IP range", host.universe || "none (allocation is disabled on this host)"],
@@ -69,21 +72,33 @@ export class Details {
         ["Version", host.version],
         ...this.groups(),
         ["Disk", host.disk || "ok"],
+        ["Not connected", tries ? element("a", { class: "link", href: "#list=tries", data: { key: "tries" } }, count(tries, "address", "addresses")) : null],
       ]),
-      tries.length ? element("h3", {}, "Failed connections") : null,
-      tries.length ? element("p", { class: "hint" }, "If two hosts cannot connect directly, other hosts relay their traffic where possible.") : null,
-      tries.length
-        ? element(
-            "ul",
-            { class: "plain" },
-            tries
-              .slice(0, TRIES_MAX)
-              .map((line) => element("li", {}, `${line.outbound ? "to" : "from"} ${line.address} – ${line.state}`, element("small", {}, line.info))),
-          )
-        : null,
-      tries.length > TRIES_MAX ? element("p", { class: "hint" }, `and ${tries.length - TRIES_MAX} more in the Lists tab`) : null,
       element("p", { class: "hint" }, "Select a host, link or container to see its details."),
     ];
+  }
+
+  problem(key, item) {
+    const { model } = this;
+    return [
+      this.head(item.level, headline(item)),
+      headline(item) === item.message ? null : element("p", {}, item.message),
+      facts([
+        ["Advice", item.advice],
+        ["Host", model.section("peers").has(item.peer) ? this.toPeer(item.peer) : null],
+        ["Kind", code(item.kind)],
+      ]),
+      ...this.problemList("Other problems", ([other]) => other !== key),
+      element("p", { class: "hint" }, "To check this host's setup as well, run ", code("weave doctor")),
+    ];
+  }
+
+  // A heading and links to the problems that pass a test, the worst first; nothing if there are none.
+  problemList(title, isListed = () => true) {
+    const problems = this.model.problems.filter(isListed);
+    if (!problems.length) return [];
+    const line = ([key, item]) => element("li", {}, badge(item.level, item.level), this.to("problems", key, headline(item), item.message));
+    return [element("h3", {}, title), element("ul", { class: "plain problems" }, problems.slice(0, SOME_MAX).map(line)), more(problems.length, SOME_MAX)];
   }
 
   // Large networks are summarised by host state, version and link transport. Each count links to a filtered list.
@@ -130,6 +145,7 @@ export class Details {
         ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
         ["Facts", item.facts],
       ]),
+      ...this.problemList("Problems", ([, problem]) => problem.peer === key),
       element("h3", {}, count(links.length, "link", "links")),
       element("ul", { class: "plain" }, links.slice(0, SHOWN_MAX).map(([id, link]) => this.linkLine(id, link, key))),
       element("h3", {}, count(containers.length, "container", "containers")),
@@ -166,19 +182,20 @@ export class Details {
 
   containerLine(id) {
     const item = this.model.section("containers").get(id);
-    return element("li", {}, this.to("containers", id, called(item), item.container), element("small", {}, item.addresses.join(", ")));
+    const notes = [this.model.label(item.peer), item.addresses.join(", ")].filter(Boolean).join(" · ");
+    return element("li", {}, this.to("containers", id, called(item), item.container), isReady(item) ? null : [" ", stateBadge(item)], element("small", {}, notes));
   }
 
   container(key, item) {
     const names = this.model.namesOfContainer(item);
     const ports = this.model.portsOf(key, item);
-    const state =
-      item.is_up === null ? badge(item.peer === this.model.host.peer ? "past state" : "on another host", "other") : item.is_up ? badge("up", "good") : badge("not ready", "bad");
     return [
-      this.head(item.workload ? "Pod" : "Container", called(item), state),
+      this.head(item.workload ? "Pod" : "Container", called(item), stateBadge(item)),
       facts([
         ["Host", this.toPeer(item.peer)],
-        ["Namespace", this.model.section("namespaces").has(item.namespace) ? this.to("namespaces", item.namespace, item.namespace) : null],
+        [this.model.groupKind, this.model.section("namespaces").has(item.namespace) ? this.to("namespaces", item.namespace, item.namespace) : null],
+        ["Service", item.service],
+        ["Networks", item.networks.join(", ")],
         ["Addresses", item.addresses.length ? lines(item.addresses.map(code)) : "none"],
         ["Ports", ports.length ? lines(ports.map(code)) : null],
         ["Interface", item.ifname],
@@ -260,12 +277,24 @@ export class Details {
   }
 
   namespace(key, item) {
+    const { model } = this;
+    const services = (model.servicesOf.get(key) || []).map((id) => model.section("projects").get(id));
     return [
-      this.head("Namespace", key),
+      this.head(model.groupKind, key),
+      services.length ? element("h3", {}, count(services.length, "service", "services")) : null,
+      services.length ? element("ul", { class: "plain" }, services.slice(0, SHOWN_MAX).map((service) => this.serviceLine(service))) : null,
       element("h3", {}, count(item.containers.length, "container", "containers")),
       element("ul", { class: "plain" }, item.containers.slice(0, SHOWN_MAX).map((id) => this.containerLine(id))),
       more(item.containers.length),
     ];
+  }
+
+  // A Compose service.
+  serviceLine(item) {
+    const hosts = item.peers.map((peer) => this.model.label(peer)).sort(inOrder).join(", ");
+    const notes = [`on ${hosts}`, item.networks.length && `${item.networks.length === 1 ? "network" : "networks"} ${item.networks.join(", ")}`];
+    const kind = item.ready === item.replicas.length ? "good" : item.ready ? "warn" : "bad";
+    return element("li", {}, item.service, " ", badge(readiness(item), kind), element("small", {}, notes.filter(Boolean).join(" · ")));
   }
 
   // Selectable links to containers; only the first few if there are many.
@@ -305,8 +334,12 @@ function code(text) {
   return element("code", {}, text);
 }
 
-function badge(text, kind) {
+export function badge(text, kind) {
   return element("span", { class: `badge ${kind}` }, text);
+}
+
+function stateBadge(container) {
+  return badge(container.state, isReady(container) ? "good" : "bad");
 }
 
 function unencrypted(host) {
@@ -314,8 +347,8 @@ function unencrypted(host) {
   return [badge("none", "warn"), element("p", { class: "hint" }, remedy)];
 }
 
-function more(number) {
-  return number > SHOWN_MAX ? element("p", { class: "hint" }, `and ${number - SHOWN_MAX} more in the Lists tab`) : null;
+function more(number, shown = SHOWN_MAX) {
+  return number > shown ? element("p", { class: "hint" }, `and ${number - shown} more in the Lists tab`) : null;
 }
 
 function why(what) {

@@ -85,5 +85,18 @@ export function brief(item) {
 // `web-5d78c9869d-x2x9k`, `web-x2x9k` and `web.1.` with 25 signs. Kubernetes uses no vowels.
 const MADE_UP = /^(.{3,}?)(?:(?:-[bcdfghjklmnpqrstvwxz2456789]{6,10})?-[bcdfghjklmnpqrstvwxz2456789]{5}|\.[0-9a-z]{25})$/;
 
+export function isReady(container) {
+  return container.state === "ready";
+}
+
+export function readiness(service) {
+  return `${service.ready}/${service.replicas.length} ready`;
+}
+
+// A problem's message up to its explanation, which follows a colon or is in parentheses. It has at least three words.
+export function headline(problem) {
+  return /^(\S+ \S+ .+?)(?:: | \()/.exec(problem.message)?.[1] ?? problem.message;
+}
+
 // Natural sort order, for names that contain numbers.
 export const inOrder = new Intl.Collator("en", { numeric: true }).compare;

@@ -169,9 +169,10 @@ export class Graph {
     if (section === "lists") return "show all as a list";
     if (!item) return "";
     if (section === "peers") return `${this.model.label(key)}, ${containers((this.model.containersOf.get(key) || []).length)}`;
-    if (section === "containers") return [called(item), item.namespace && `in ${item.namespace}`, item.addresses.join(", ") || item.mac].filter(Boolean).join(", ");
+    if (section === "containers") return [called(item), item.state, item.namespace && `in ${item.namespace}`, item.addresses.join(", ") || item.mac].filter(Boolean).join(", ");
     if (section === "namespaces") return `${key}, ${containers(item.containers.length)}`;
     if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "healthy"}`;
+    if (section === "problems") return `${item.level}: ${item.message}`;
     if (section === "policies") return item.problem || item.name;
     const rate = this.model.rates[key];
     const speed = rate ? `, ${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : "";

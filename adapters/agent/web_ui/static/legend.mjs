@@ -8,8 +8,8 @@ const SIGNS = [
   ["way", "route", "to the selected item"],
   ["box me", "this host", "serves this web UI"],
   ["box lost", "unreachable", "there is no route to this host"],
-  ["cell", "container", "coloured by namespace"],
-  ["cell down", "not ready", "select it to see the reason"],
+  ["cell", "container", "coloured by project or namespace"],
+  ["cell down", "not ready", "select it to see its state"],
 ];
 
 export function showLegend(parent) {

@@ -2,7 +2,7 @@
 // keyboard.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, inOrder, percent, readiness, transportOf } from "./format.mjs";
 
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell
@@ -18,10 +18,25 @@ const among = (list, model) => {
   return names.join(" ") || "none";
 };
 
+const GROUP_LISTS = {
+  Project: ["projects", "Projects", [
+    ["Project", (item) => item.project],
+    ["Service", (item) => item.service],
+    ["Replicas", readiness, (item) => item.ready / item.replicas.length],
+    ["Hosts", (item, key, model) => item.peers.map((peer) => model.label(peer)).sort(inOrder).join(", ")],
+    ["Networks", (item) => item.networks.join(", ")],
+  ], "Compose services"],
+  Namespace: ["namespaces", "Namespaces", [
+    ["Namespace", (item) => item.name],
+    ["Containers", (item) => item.containers.length],
+    ["Hosts", (item, key, model) => new Set(item.containers.map((id) => model.section("containers").get(id).peer)).size],
+  ]],
+};
+
 // Section, title, and columns: title, text and, if it is sorted otherwise, rank, of an item, its id and the model. The
-// first column selects.
+// first column selects. A caption follows if the rows are not what the title names.
 // A new section is one more line here.
-const LISTS = [
+const listsOf = (groupKind) => [
   ["peers", "Hosts", [
     ["Host", (item, key, model) => model.label(key)],
     ["Peer name", (item, key) => key],
@@ -47,20 +62,16 @@ const LISTS = [
   ]],
   ["containers", "Containers", [
     ["Container", called],
-    ["Namespace", (item) => item.namespace || ""],
+    [groupKind, (item, key, model) => (groupKind === "Namespace" || model.section("namespaces").has(item.namespace) ? item.namespace : "")],
     ["Host", (item, key, model) => model.label(item.peer)],
+    ["State", (item) => item.state],
+    ["Networks", (item) => item.networks.join(", ")],
     ["Addresses", (item) => item.addresses.join(" ")],
     ["Ports", (item, key, model) => model.portsOf(key, item).join(", ")],
     ["Names", (item, key, model) => model.namesOfContainer(item).map((entry) => entry.name).join(" ")],
-    ["MAC", (item) => item.mac],
     ["Since (UTC)", (item) => clock(item.at_ms)],
-    ["Source", (item) => item.why],
   ]],
-  ["namespaces", "Namespaces", [
-    ["Namespace", (item) => item.name],
-    ["Containers", (item) => item.containers.length],
-    ["Hosts", (item, key, model) => new Set(item.containers.map((id) => model.section("containers").get(id).peer)).size],
-  ]],
+  GROUP_LISTS[groupKind],
   ["names", "DNS records", [
     ["Name", (item) => item.name],
     ["Address", (item) => item.address],
@@ -100,6 +111,11 @@ const LISTS = [
     ["State", (item) => item.state],
     ["Reason", (item) => item.info],
   ]],
+  ["problems", "Problems", [
+    ["Problem", (item) => item.message, (item) => item.order],
+    ["Level", (item) => item.level],
+    ["Advice", (item) => item.advice],
+  ]],
 ];
 
 export class Lists {
@@ -115,7 +131,7 @@ export class Lists {
     this.isVisible = false;
     tabs.addEventListener("keydown", (event) => {
       const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
-      if (step) this.open((this.shown + step + LISTS.length) % LISTS.length, true);
+      if (step) this.open((this.shown + step + this.lists.length) % this.lists.length, true);
     });
     this.open(0, false);
   }
@@ -123,9 +139,19 @@ export class Lists {
   open(index, isFocused) {
     this.shown = index;
     this.sorted = { column: null, isDown: false };
+    this.showTabs();
+    this.update();
+    if (isFocused) this.tabs.children[index].focus();
+    if (this.isVisible) this.changed();
+  }
+
+  showTabs() {
+    const index = this.shown;
+    this.groupKind = this.model.groupKind;
+    this.lists = listsOf(this.groupKind);
     refill(
       this.tabs,
-      LISTS.map(([section, title], at) =>
+      this.lists.map(([section, title], at) =>
         element("button", {
           type: "button",
           role: "tab",
@@ -137,26 +163,25 @@ export class Lists {
         }, title),
       ),
     );
-    this.table.setAttribute("aria-labelledby", `list-${LISTS[index][0]}`);
-    this.update();
-    if (isFocused) this.tabs.children[index].focus();
-    if (this.isVisible) this.changed();
+    this.table.setAttribute("aria-labelledby", `list-${this.lists[index][0]}`);
   }
 
   // Open a list by the name of its section; `order` is the title of a column, with a minus for descending.
   openSection(section, order = "") {
-    const index = LISTS.findIndex(([name]) => name === section);
+    // Projects and namespaces share a tab.
+    const isGroup = Object.values(GROUP_LISTS).some(([name]) => name === section);
+    const index = this.lists.findIndex((list) => (isGroup ? list === GROUP_LISTS[this.groupKind] : list[0] === section));
     if (index < 0) return;
     this.open(index, false);
     const isDown = (order || "").startsWith("-");
     const title = (order || "").slice(isDown ? 1 : 0).toLowerCase();
-    const column = LISTS[index][2].findIndex(([name]) => name.toLowerCase() === title);
+    const column = this.lists[index][2].findIndex(([name]) => name.toLowerCase() === title);
     if (column >= 0) this.sorted = { column, isDown };
   }
 
   // The current view, for the URL.
   words() {
-    const [section, , columns] = LISTS[this.shown];
+    const [section, , columns] = this.lists[this.shown];
     const { column, isDown } = this.sorted;
     return [["list", section], ...(column === null ? [] : [["sort", `${isDown ? "-" : ""}${columns[column][0].toLowerCase()}`]])];
   }
@@ -177,8 +202,10 @@ export class Lists {
   }
 
   update() {
+    // The first map shows whether this host is a Kubernetes node.
+    if (this.groupKind !== this.model.groupKind) this.showTabs();
     if (!this.isVisible) return;
-    const [section, title, columns] = LISTS[this.shown];
+    const [section, title, columns, caption = title] = this.lists[this.shown];
     // Sorting 30,000 rows takes most of a second: it is not repeated for each key of a search, or for new rates.
     const basis = [this.model.containersOf, this.sorted, section === "links" && this.model.rates, section === "links" && this.model.quality];
     if (basis.some((one, index) => one !== this.made?.basis[index])) {
@@ -196,7 +223,7 @@ export class Lists {
       element(
         "table",
         {},
-        element("caption", {}, `${title}: ${about}`),
+        element("caption", {}, `${caption}: ${about}`),
         element("thead", {}, element("tr", {}, columns.map(([name], index) => this.head(name, index)))),
         element("tbody", {}, shown.map(([key, cells]) => this.row(section, key, cells))),
       ),
@@ -234,13 +261,14 @@ export class Lists {
   row(section, key, [first, ...rest]) {
     const choose = () => this.choose(this.thing(section, key));
     const head = section === "tries" ? first : element("button", { type: "button", class: "link", data: { key: `row ${key}` }, onclick: choose }, first);
-    const [, ...columns] = LISTS[this.shown][2];
+    const [, ...columns] = this.lists[this.shown][2];
     const cells = rest.map((cell, at) => element("td", { class: cell.length > LONG ? "long" : null, data: { title: columns[at][0] } }, cell));
     return element("tr", {}, element("th", { scope: "row" }, head), cells);
   }
 
-  // A name is shown as the container that has it.
+  // A name is shown as the container that has it, and a Compose service as its project.
   thing(section, key) {
+    if (section === "projects") return { section: "namespaces", key: this.model.section(section).get(key).project };
     if (section !== "names") return { section, key };
     const item = this.model.section("names").get(key);
     const [container] = this.model.containersIn([`${item.peer}\t${item.container}`]);

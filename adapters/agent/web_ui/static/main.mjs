@@ -1,6 +1,6 @@
 // The web UI's entry point: feeds the agent's events into the model, and connects the model to the views.
 
-import { Details, swatch } from "./details.mjs";
+import { Details, badge, swatch } from "./details.mjs";
 import { byId, element, onFrame, refill } from "./dom.mjs";
 import { Archive, Feed } from "./api_client.mjs";
 import { Graph } from "./graph.mjs";
@@ -11,14 +11,14 @@ import { Model } from "./model.mjs";
 import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
 import { Time } from "./history_slider.mjs";
-import { TRANSPORTS, clock, count, timeOfDay, transportOf } from "./format.mjs";
+import { TRANSPORTS, clock, count, headline, timeOfDay, transportOf } from "./format.mjs";
 
 const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];
 
 const live = new Model(); // the latest state; shown unless the time slider is in the past
 const model = new Model(); // what is shown
-const state = { selected: null, isPast: false, then: null, matches: [], events: [] };
+const state = { selected: null, isPast: false, then: null, matches: [], events: [], health: "" };
 
 const graph = new Graph(model, choose);
 const details = new Details(byId("details"), model, choose);
@@ -187,15 +187,32 @@ function showHead() {
     ),
   ];
   refill(byId("counts"), chips);
-  const alarms = [...model.section("alarms").values()];
-  byId("alarms").hidden = !alarms.length;
-  refill(byId("alarms"), alarms.slice(0, 5).map(({ text, hint }) => element("p", {}, text, hint ? element("small", {}, hint) : null)), alarms.length > 5 ? element("p", {}, `and ${alarms.length - 5} more`) : null);
+  showHealth();
   byId("empty").hidden = model.section("peers").size > 1;
   byId("empty").textContent = model.section("peers").size === 1 ? "This host has no peers yet. Run 'weave connect HOST' to add one." : "";
   graph.canvas.setAttribute(
     "aria-label",
     `Topology map: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(model.section("containers").size, "container", "containers")}`,
   );
+}
+
+// The badge with the worst problem. It is a live region, so it is replaced only when it changes.
+function showHealth() {
+  const [key, worst] = model.problems[0] || [];
+  const others = model.problems.length - 1;
+  const health = worst ? [worst.level, key, others, headline(worst)].join("\n") : String(model.host.in_sync);
+  if (health === state.health) return;
+  state.health = health;
+  if (!worst) {
+    refill(byId("health"), model.host.in_sync ? badge("healthy", "good") : badge("catching up", "warn"));
+    return;
+  }
+  const onclick = () => {
+    choose({ section: "problems", key });
+    byId("details").scrollIntoView({ block: "nearest" });
+  };
+  const properties = { type: "button", class: `badge ${worst.level}`, title: "Show the advice", data: { key: "health" }, onclick };
+  refill(byId("health"), element("button", properties, element("span", {}, headline(worst)), others ? element("b", {}, `+${others}`) : null));
 }
 
 const showEvents = onFrame(() => {

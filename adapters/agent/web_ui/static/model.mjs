@@ -47,6 +47,11 @@ export class Model {
     return this.section("host").get("me") || {};
   }
 
+  // What the section `namespaces` is called for this host's users.
+  get groupKind() {
+    return this.host.is_node ? "Namespace" : "Project";
+  }
+
   // Rebuild the indexes after every change; this takes a few milliseconds for a thousand containers.
   index() {
     const containers = this.section("containers");
@@ -64,9 +69,12 @@ export class Model {
       for (const end of [link.one, link.two]) add(this.linksOf, end, key);
     }
     this.namesOf = group(this.section("names"), idOf);
-    this.byId = group(containers, idOf);
+    this.byId = new Map();
+    for (const [key, item] of containers) for (const id of idsOf(item)) add(this.byId, id, key);
+    this.problems = [...this.section("problems")].sort(([, one], [, other]) => one.order - other.order);
+    this.servicesOf = group(this.section("projects"), (item) => item.project);
     this.byAddress = new Map([...containers].flatMap(([key, item]) => item.addresses.map((address) => [address.split("/")[0], key])));
-    this.sections.set("namespaces", namespacesOf(containers));
+    this.sections.set("namespaces", namespacesOf(containers, this.servicesOf.keys(), this.host.is_node));
     this.served = new Map(); // container → `8080/tcp web`
     for (const { name, protocol, endpoints } of this.section("services").values()) {
       for (const { address, port } of endpoints) {
@@ -89,7 +97,7 @@ export class Model {
   }
 
   namesOfContainer(item) {
-    return (this.namesOf.get(idOf(item)) || []).map((key) => this.section("names").get(key));
+    return idsOf(item).flatMap((id) => this.namesOf.get(id) || []).map((key) => this.section("names").get(key));
   }
 
   // Ids of the containers that serve a service.
@@ -100,7 +108,7 @@ export class Model {
 
   // Ids of the containers in a list of `peer\tcontainer`, as policies have them.
   containersIn(list) {
-    return (list || []).flatMap((id) => (this.byId.get(id) || []).slice(0, 1));
+    return [...new Set((list || []).flatMap((id) => this.byId.get(id) || []))];
   }
 
   // The hosts on the route from this host to a peer, including both ends; null if there is no route.
@@ -139,7 +147,7 @@ export class Model {
     for (const [key, item] of this.section("peers")) if (has(key, item.nickname)) found.add(`peers ${key}`);
     for (const [key, item] of this.section("containers")) {
       const names = this.namesOfContainer(item).map((entry) => entry.name);
-      if (has(called(item), item.namespace, item.workload, item.container, item.mac, ...item.addresses, ...names)) found.add(`containers ${key}`);
+      if (has(called(item), item.namespace, item.workload, item.state, item.mac, ...item.holders, ...item.networks, ...item.addresses, ...names)) found.add(`containers ${key}`);
     }
     for (const [key, item] of this.section("services")) if (has(item.name)) found.add(`services ${key}`);
     return found;
@@ -150,11 +158,17 @@ function idOf(item) {
   return `${item.peer}\t${item.container}`;
 }
 
-// The namespaces by name, if there are any besides the default one.
-function namespacesOf(containers) {
+// Docker attaches a container to each of its networks under another ID.
+function idsOf(container) {
+  return container.holders.map((holder) => `${container.peer}\t${holder}`);
+}
+
+// The Compose projects and the namespaces by name. The default namespace is listed only beside others, in Kubernetes.
+function namespacesOf(containers, projects, isNode) {
   const members = group(containers, (item) => item.namespace || "");
   members.delete("");
-  if (members.size === 1 && members.has("default")) return new Map();
+  if (members.size === 1 || !isNode) members.delete("default");
+  for (const project of projects) if (!members.has(project)) members.set(project, []);
   const names = [...members.keys()].sort(inOrder);
   return new Map(names.map((name, index) => [name, { name, index, containers: members.get(name) }]));
 }

@@ -7,7 +7,7 @@ import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
 import { reachOf, wayOf } from "./highlight.mjs";
 import { CHIP_FONT } from "./chips.mjs";
 import { fitted, measure } from "./text_metrics.mjs";
-import { TRANSPORTS, brief, bytesPerSecond, plain, transportOf } from "./format.mjs";
+import { TRANSPORTS, brief, bytesPerSecond, isReady, plain, transportOf } from "./format.mjs";
 
 const FAMILY = "system-ui, sans-serif";
 const FADED = 0.28;
@@ -237,7 +237,7 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
   const font = `${isGuarded ? "600 " : ""}${size}px ${FAMILY}`;
   const lines = cell.height < 2 * LINE ? [] : linesOf(model, key, item).slice(0, Math.floor((cell.height - 2) / LINE) - 1);
   const first = top + (cell.height - lines.length * LINE) / 2;
-  if (item.is_up === false) {
+  if (!isReady(item)) {
     context.strokeStyle = colours.lost;
     context.lineWidth = 1.6;
     context.strokeRect(left + 1, first - SIGN / 2, SIGN - 1, SIGN - 1);

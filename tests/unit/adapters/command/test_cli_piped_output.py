@@ -15,6 +15,8 @@ import pytest
 from tests.unit.adapters.command.served_network import Weave
 
 TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8")
+CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
+"""Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
 RECORDED = {
     command: (int(status), out)
     for command, out, status in re.findall(r"^\$ weave ([^\n]*)\n(.*?)\[exit status (\d)\]$", TRANSCRIPT, re.M | re.S)
@@ -37,6 +39,7 @@ def without_additions(new: Any, old: Any) -> Any:
 def test_piped_output_and_exit_status_are_those_of_version_0_7_0(weave: Weave, command: str) -> None:
     (old_status, old), (status, new, _) = RECORDED[command], weave.piped(*command.split())
     assert status == old_status
+    old = old.replace(*CORRECTED.get(command, ("", "")))
     if command == "report" or "--json" in command:
         expected = json.loads(without_advice(old))
         assert without_additions(json.loads(without_advice(new)), expected) == expected

@@ -35,7 +35,7 @@ def test_ls_has_a_table_of_hosts_and_one_of_containers(weave: Weave) -> None:
     assert containers.splitlines()[::2] == [
         "CONTAINER     HOST   ADDRESSES      DNS NAMES          STATE",
         "web           host1  10.32.0.7/24   web.weave.local    ready",
-        "cache         host4  10.32.0.40/24  cache.weave.local  ready",
+        "cache         host4  10.32.0.40/24  cache.weave.local  unreachable",
     ]
     assert problems.endswith(
         "! host4: its agent is not responding; this is its last known state\n  → run 'weave doctor' there\n"

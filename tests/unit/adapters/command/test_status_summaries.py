@@ -38,6 +38,7 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     responses = {
         "/hosts": json.dumps(listed),
+        "/projects": "[]",
         "/status/peers": status_text.peers_text(replace(status, mesh=mesh)),
         "/status/connections": status_text.connections_text(replace(status, mesh=mesh)),
     }

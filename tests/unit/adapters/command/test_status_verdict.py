@@ -37,12 +37,14 @@ def test_status_of_a_single_host_says_that_it_is_alone(tmp_path: Path) -> None:
 def test_status_names_each_problem_once_with_its_advice(weave: Weave) -> None:
     status, out, err = weave.at_terminal("status")
     assert (status, err) == (0, "")
-    assert out.splitlines()[:3] == [
+    assert out.splitlines()[:5] == [
         "host1 has 3 warnings. It reaches 2 of 3 other hosts.",
         "",
+        "warning  peers: host4 is unreachable",
+        "         → check that it is up, and run 'weave doctor' there",
         "warning  peers: no connection to 192.0.2.9:6783: connection refused",
     ]
-    assert out.splitlines()[3].startswith("         → run 'weave launch --resume' on that host")
+    assert out.splitlines()[5].startswith("         → run 'weave launch --resume' on that host")
     assert [out.count(text) for text in ("connection refused", "no healthy endpoint", "host4")] == [1, 1, 1]
 
 

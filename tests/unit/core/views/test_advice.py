@@ -6,7 +6,7 @@ import pytest
 
 from core.health.problems import Problem
 from core.mesh.status import ConnectionStatus
-from core.views.problem_list import list_problems
+from core.views.problem_list import list_notices, list_problems
 from tests.unit.core.views.statuses import failed, link, status_with
 
 MISLEADING = "connection refused, i/o timeout, password, no route to host"
@@ -32,7 +32,8 @@ MISLEADING = "connection refused, i/o timeout, password, no route to host"
 def test_advice_follows_the_code_and_not_the_message(
     connection: ConnectionStatus, expected: str, unexpected: str
 ) -> None:
-    (problem,) = list_problems(status_with(connection))
+    status = status_with(connection)
+    (problem,) = (*list_problems(status), *list_notices(status))
     assert problem.code in (connection.code, *connection.path_codes)
     assert expected in problem.advice
     assert unexpected not in problem.advice

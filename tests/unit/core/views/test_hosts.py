@@ -1,11 +1,11 @@
-"""Tests the list of hosts that `weave ls` prints."""
+"""Tests the lists of hosts and projects that `weave ls` prints."""
 
 from __future__ import annotations
 
 from core.facts.keys import link_key, peer_key
 from core.facts.removed_peers import retire
 from core.facts.types import LinkRecord, PeerRecord, gone, put
-from core.views.hosts import Item, hosts, public_part
+from core.views.hosts import Item, hosts, projects
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
@@ -32,10 +32,26 @@ def test_unreachable_host_without_address_ranges_is_listed_only_for_its_containe
     assert "cat" not in listed(sample)
 
 
-def test_public_part_omits_only_the_state_of_containers() -> None:
+def test_containers_of_an_unreachable_host_are_unreachable_and_do_not_count_as_ready() -> None:
     sample = Hosts()
-    sample.attach(ANN, "web", "10.32.0.1")
-    host = listed(sample)["ann"]
-    (public,) = public_part([host])
-    assert public["State"] == "this host"
-    assert set(host["Containers"][0]) - set(public["Containers"][0]) == {"State"}
+    sample.run(ANN, "blog-api-1", "10.32.0.1")
+    sample.run(BOB, "blog-api-1", "10.32.0.130", state="unhealthy")
+    sample.run(CAT, "blog-api-1", "10.32.0.200")
+    sample.publish(BOB, gone(link_key(CAT), LinkRecord))
+    states = [container["State"] for host in listed(sample).values() for container in host["Containers"]]
+    assert states == ["ready", "unhealthy", "unreachable"]
+    past = past_of(sample)
+    (service,) = projects(past.describe(), past.context.facts)
+    assert (service["Ready"], service["Total"], service["Hosts"]) == (1, 3, ["ann", "bob", "cat"])
+    assert [container["State"] for container in service["Containers"]] == states
+
+
+def test_container_on_two_networks_is_listed_once() -> None:
+    sample = Hosts()
+    sample.run(ANN, "blog-api-1", "10.32.0.1 blog_front", "10.32.0.2 blog_back")
+    (container,) = listed(sample)["ann"]["Containers"]
+    assert (container["Name"], container["Project"], container["Service"]) == ("blog-api-1", "blog", "api")
+    assert (container["Networks"], len(container["Addresses"])) == (["blog_back", "blog_front"], 2)
+    snapshot = sample.snapshot()
+    for section in ("containers", "projects"):
+        assert [item["networks"] for item in snapshot[section].values()] == [("blog_back", "blog_front")]

@@ -8,11 +8,15 @@ import pytest
 
 from core.config import WEAVE_NET, SeedMode
 from core.dns.status import DnsServerStatus
+from core.facts.keys import link_key
+from core.facts.types import LinkRecord, gone
 from core.health.diagnostic import ERROR, WARNING
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
-from core.views.problem_list import alarms, list_problems
+from core.views.problem_list import alarms, all_problems, list_notices, list_problems
+from tests.unit.core.views.history import past_of
 from tests.unit.core.views.statuses import failed, link, status_with
+from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 
 @pytest.mark.parametrize(
@@ -20,6 +24,8 @@ from tests.unit.core.views.statuses import failed, link, status_with
     [
         [failed(f"{OURSELF}, will not retry", Problem.OWN_ADDRESS)],
         [link("fastdp", "")],
+        [link("sleeve", "fastdp: no VXLAN arrives", Problem.VXLAN_BLOCKED)],
+        [failed("it is not a weavenet agent", Problem.NOT_A_PEER, 40000)],
         [link("sleeve", "fastdp: disabled on this host", Problem.TRANSPORT_DISABLED)],
         [failed("its password is another one", Problem.WRONG_PASSWORD, 40000), link("fastdp", "")],
     ],
@@ -42,9 +48,9 @@ def test_intended_or_recovered_connection_states_are_not_problems(statuses: list
             "the same password",
         ),
         (
-            [link("sleeve", "fastdp: no VXLAN arrives", Problem.VXLAN_BLOCKED)],
+            [link("stream", "sleeve: nothing arrives", Problem.SLEEVE_BLOCKED)],
             WARNING,
-            "slower sleeve, with MTU 1300 (fastdp: no VXLAN arrives)",
+            "the transport stream, with MTU 1300 (sleeve: nothing arrives)",
         ),
         ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], WARNING, "does not pass"),
         (
@@ -82,3 +88,44 @@ def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
     status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
     assert ["weave import" in item.advice for item in list_problems(status)] == [True]
     assert list_problems(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()
+
+
+def problems_of(sample: Hosts, *connections: ConnectionStatus) -> list[tuple[str, str]]:
+    past = past_of(sample)
+    status = past.describe()
+    status = replace(status, mesh=replace(status.mesh, connections=(*status.mesh.connections, *connections)))
+    return [(problem.kind, problem.subject) for problem in all_problems(status, past.context.facts)]
+
+
+def failed_to_cat(code: Problem) -> ConnectionStatus:
+    return replace(failed("why", code), address="192.0.2.3:6783")
+
+
+@pytest.mark.parametrize("code", [Problem.CONNECT_TIMEOUT, Problem.CONNECTION_REFUSED, Problem.HOST_UNREACHABLE])
+def test_failed_connection_to_a_relayed_host_is_a_problem_only_once_that_host_is_unreachable(code: Problem) -> None:
+    sample = Hosts()
+    sample.attach(CAT, "db", "10.32.0.200")
+    assert problems_of(sample, failed_to_cat(code)) == []
+    sample.publish(BOB, gone(link_key(CAT), LinkRecord))
+    assert problems_of(sample, replace(failed_to_cat(code), expected=CAT)) == [(Problem.PEER_UNREACHABLE, "cat")]
+
+
+def test_wrong_password_is_a_problem_although_the_host_is_reached_through_a_relay() -> None:
+    assert problems_of(Hosts(), failed_to_cat(Problem.WRONG_PASSWORD)) == [(Problem.WRONG_PASSWORD, "192.0.2.3")]
+
+
+def test_sleeve_is_a_notice_with_its_cause() -> None:
+    (notice,) = list_notices(status_with(link("sleeve", "fastdp: no VXLAN arrives", Problem.VXLAN_BLOCKED)))
+    assert "sleeve, with MTU 1300 (fastdp: no VXLAN arrives)" in notice.result
+
+
+def test_problems_of_an_application_are_listed_until_they_are_corrected() -> None:
+    sample = Hosts()
+    sample.run(ANN, "blog-db-1", "10.32.0.1", has_volume=True)
+    sample.run(BOB, "blog-db-1", "10.32.0.130", has_volume=True)
+    sample.run(CAT, "blog-api-1", "10.32.0.200", state="unhealthy")
+    assert problems_of(sample) == [(Problem.CONTAINER_UNHEALTHY, "blog-api-1"), (Problem.VOLUME_SPLIT, "blog/db")]
+    assert alarms(past_of(sample).describe()) == ()
+    sample.run(BOB, "blog-db-1", "10.32.0.130", has_volume=True, state="stopped")
+    sample.run(CAT, "blog-api-1", "10.32.0.200")
+    assert problems_of(sample) == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from core.events import NameAdd, SetWorkload
 from core.types import Instant
+from core.views.problem_list import all_problems
 from core.views.shared_dns_names import PROJECT, shared_names
 from tests.unit.core.containers.docker_host import DockerHost
 
@@ -24,6 +25,9 @@ def test_name_is_reported_only_if_its_containers_belong_to_different_projects() 
     host.attach("c1", WEB.upper())
     assert shared_by(host, "shop", "shop") == {}
     assert shared_by(host, "shop", "blog") == {WEB: ["blog", "shop"]}
+    problems = all_problems(host.replica.describe(Instant(0, 0)), host.replica.facts)
+    message = "web.weave.local resolves to containers of several Compose projects: blog, shop"
+    assert message in [problem.result for problem in problems]
 
 
 def test_name_that_was_added_manually_is_shared_on_purpose() -> None:

@@ -19,13 +19,6 @@ def results(directory: Path, agent: Mapping[str, object], docker: Mapping[str, o
         return [finding.result for finding in container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"))]
 
 
-def test_name_of_several_compose_projects_is_reported(tmp_path: Path) -> None:
-    agent = {"/shared-names": {"db.weave.local.": ["blog", "shop"]}, "/ps": ""}
-    assert results(tmp_path, agent, {"/containers/json": []}) == [
-        "db.weave.local resolves to containers of several Compose projects: blog, shop"
-    ]
-
-
 def test_only_containers_that_are_unintentionally_unattached_are_reported(tmp_path: Path) -> None:
     modes = {"attached": "bridge", "forgotten": "bridge", "monitor": "host"}
     docker: dict[str, object] = {"/containers/json": [{"Id": name} for name in (*modes, "removed")]}

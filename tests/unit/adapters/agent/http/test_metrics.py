@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from adapters.agent.http.metrics import Metrics
+from core.health.diagnostic import warning
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
@@ -13,7 +14,7 @@ from tests.unit.adapters.agent.http.sample_hosts import snapshot
 
 def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
     status = snapshot()
-    lines = Metrics().text(status, Counters()).decode().splitlines()
+    lines = Metrics().text(status, (), Counters()).decode().splitlines()
     assert 'weave_connections{encryption="",state="established",type="fastdp"} 1' in lines
     assert 'weave_connections{encryption="yes",state="established",type="fastdp"} 0' in lines
     others = [line for line in lines if line.startswith("weave_connections") and "established" not in line]
@@ -30,7 +31,7 @@ def test_metrics_keep_the_names_and_format_of_weave_net() -> None:
 
 def test_a_host_without_connections_has_series_for_established_ones_only() -> None:
     status = snapshot()
-    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=())), Counters()).decode()
+    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=())), (), Counters()).decode()
     lines = [line for line in text.splitlines() if line.startswith("weave_connections")]
     assert ['state="established"' in line and line.endswith(" 0") for line in lines] == [True] * 6
 
@@ -39,5 +40,12 @@ def test_connection_to_self_is_not_counted_as_failed_in_metrics() -> None:
     status = snapshot()
     own = ConnectionStatus("10.0.0.5:6783", True, "failed", None, "", f"{OURSELF}, will not retry", (), None)
     own = replace(own, code=Problem.OWN_ADDRESS)
-    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=(own,))), Counters()).decode()
+    text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=(own,))), (), Counters()).decode()
     assert 'state="failed"' not in text
+
+
+def test_problems_are_counted_by_kind_and_warnings_are_no_alarms() -> None:
+    problems = [warning(Problem.CONTAINER_UNHEALTHY, "containers", name) for name in ("one", "two")]
+    lines = Metrics().text(replace(snapshot(), problems=tuple(problems)), problems, Counters()).decode().splitlines()
+    assert 'weave_problems{check="containers",kind="container-unhealthy",level="warning"} 2' in lines
+    assert "weave_alarms 0" in lines

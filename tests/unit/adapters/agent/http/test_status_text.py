@@ -145,12 +145,12 @@ def test_drop_counters_appear_by_reason_in_report_and_metrics() -> None:
         "SleeveDeaths": 1,
         "Trouble": "nft: is not installed",
     }
-    lines = Metrics().text(snapshot(), counters).decode().splitlines()
+    lines = Metrics().text(snapshot(), (), counters).decode().splitlines()
     assert 'weave_datapath_drops_total{reason="loop"} 3' in lines
     assert 'weave_guard_drops_total{hook="input"} 2' in lines
     assert 'weave_sleeve_events_total{what="datagrams not authentic"} 7' in lines
     assert "weave_sleeve_deaths_total 1" in lines
-    metric_lines = Metrics().text(snapshot(), Counters(translated_connections=5)).decode().splitlines()
+    metric_lines = Metrics().text(snapshot(), (), Counters(translated_connections=5)).decode().splitlines()
     assert "weave_translated_connections 5" in metric_lines
 
 
@@ -176,7 +176,7 @@ def test_dual_stack_ranges_are_reported_separately_with_exact_counts() -> None:
         "FreeIPs": str((1 << 64) - 2),
         "Owners": [{"Peer": ME, "NumIPs": str(1 << 64), "ActiveIPs": 2}],
     }
-    lines = Metrics().text(status, Counters()).decode().splitlines()
+    lines = Metrics().text(status, (), Counters()).decode().splitlines()
     assert 'weave_range_ips{range="10.32.0.0/24",state="local-free"} 255' in lines
     assert 'weave_range_ips{range="fd00::/64",state="local-used"} 2' in lines
     assert "weave_ipam_unreachable_percentage 0" in lines
@@ -270,7 +270,7 @@ def test_services_appear_in_status_report_and_metrics() -> None:
         ("lost", []),
         ("web", ["10.32.0.7", "10.32.0.8"]),
     ]
-    metrics = Metrics().text(status, Counters()).decode()
+    metrics = Metrics().text(status, (), Counters()).decode()
     for line in ("weave_services 2", "weave_services_silent 1", "weave_service_endpoints 1"):
         assert f"\n{line}\n" in metrics
 

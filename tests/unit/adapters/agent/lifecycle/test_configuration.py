@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -10,9 +12,11 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.lifecycle.configuration import PASSWORD_LOST, Configuration
+from adapters.agent.lifecycle import configuration
+from adapters.agent.lifecycle.configuration import PASSWORD_LOST, PLUGIN_OFF, Configuration
 from adapters.agent.lifecycle.startup import Start
 from adapters.shared import saved_config
+from adapters.shared.options.settings import parse
 from adapters.shared.saved_config import Encryption
 from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
@@ -61,3 +65,17 @@ def test_peers_of_the_launch_count_as_new_until_the_journal_has_them(tmp_path: P
 
     run(test)
     assert saved_config.load(tmp_path).has_new_peers != is_in_sync
+
+
+@pytest.mark.parametrize(("options", "expected"), [((), [PLUGIN_OFF]), (("--plugin=false",), [])])
+def test_docker_that_starts_after_the_launch_is_reported_unless_the_plugin_was_disabled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...], expected: list[object]
+) -> None:
+    address = f"unix://{tmp_path}/docker.sock"
+    monkeypatch.setattr(configuration, "DOCKER_ADDRESS", address)
+    args = (f"--data-dir={tmp_path}", f"--docker-api={address}", *options)
+    part = Configuration(Start(parse(args, os.environ), args), lambda: True, print)
+    assert not list(part.problems())
+    with socket.socket(socket.AF_UNIX) as docker:
+        docker.bind(address.removeprefix("unix://"))
+        assert list(part.problems()) == expected

@@ -106,7 +106,10 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
             f"{app[0]}/only-{app[1]}": _policy(app, items, all_containers) for app, items in apps[1:3] if items
         },
         "ranges": dict(_ranges(hosts)),
-        "alarms": {},
+        "projects": {
+            f"{app[0]}\t{app[1]}": _project(app, items) for app, items in apps if items and items[0]["project"]
+        },
+        "problems": {},
         "tries": {},
     }
 
@@ -160,7 +163,8 @@ def _container(number: int, host: int) -> Item:
     name = f"{service}-{suffix[:9]}-{suffix[9:14]}" if is_pod else f"{namespace}-{service}-{number // len(APPS) + 1}"
     return {
         "peer": _peer(host), "container": digest, "workload": f"{namespace}/{name}" if is_pod else "", "name": name,
-        "namespace": namespace, "service": service, "ifname": "ethwe",
+        "namespace": namespace, "project": "" if is_pod else namespace, "service": service, "ifname": "ethwe",
+        "holders": [digest], "networks": ["weave"], "state": "starting" if host == 0 and number == 3 else "ready",
         "mac": f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}",
         "addresses": [f"10.{32 + host % 16}.{number // 250}.{number % 250 + 1}/12"],
         "netns": f"/proc/{1000 + number}/ns/net",
@@ -173,7 +177,16 @@ def _exposed() -> Item:
     return {
         "peer": _peer(0), "container": "weave:expose", "workload": "", "name": "", "namespace": "", "service": "",
         "ifname": "weave", "mac": "02:00:00:00:ff:ff", "addresses": ["10.32.99.1/12"], "netns": "", "ports": [],
-        "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "",
+        "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "", "project": "",
+        "holders": ["weave:expose"], "networks": ["weave"], "state": "ready",
+    }  # fmt: skip
+
+
+def _project(app: tuple[str, str, int], items: list[Item]) -> Item:
+    return {
+        "project": app[0], "service": app[1], "ready": sum(item["state"] == "ready" for item in items),
+        "peers": list(dict.fromkeys(str(item["peer"]) for item in items)), "networks": ["weave"],
+        "replicas": [{key: item[key] for key in ("peer", "name", "state")} for item in items],
     }  # fmt: skip
 
 

@@ -176,7 +176,7 @@ def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None
     assert [int(text) for text in column(page, 3)] == numbers[::-1]
     assert page.evaluate("document.querySelector('th[aria-sort]').getAttribute('aria-sort')") == "descending"
     assert page.evaluate("location.hash") == "#list=peers&sort=-containers"
-    navigate(page, "#list=containers&sort=-host&find=namespace:shop+web")
+    navigate(page, "#list=containers&sort=-host&find=project:shop+web")
     hosts, names = column(page, 2), column(page, 0)
     assert len(names) == 25
     assert all("web" in name for name in names)
@@ -187,7 +187,7 @@ def test_no_list_overflows_horizontally(page: Browser) -> None:
     hidden = "['table', 'list-tabs'].map((id) => document.getElementById(id)).map((e) => e.scrollWidth - e.clientWidth)"
     for width in (390, 1366, 1440):
         page.device(width, 900)
-        for name in ("peers", "links", "containers", "names", "services", "policies", "ranges"):
+        for name in ("peers", "links", "containers", "projects", "names", "services", "policies", "ranges"):
             assert navigate(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
 
 

@@ -8,9 +8,11 @@ from core.config import Config, SeedMode
 from core.facts.causes import reason_of
 from core.facts.keys import (
     attachment_key,
+    container_key,
     decided_key,
     endpoint_key,
     home_key,
+    inventory_key,
     link_key,
     name_key,
     peer_key,
@@ -18,8 +20,10 @@ from core.facts.keys import (
 )
 from core.facts.types import (
     AttachmentRecord,
+    ContainerRecord,
     EndpointRecord,
     HomeRecord,
+    InventoryRecord,
     LinkRecord,
     NameRecord,
     PeerRecord,
@@ -72,6 +76,20 @@ class Hosts:
         key = name_key(name, container, address_of(address))
         self.publish(peer, put(attachment_key(container, "ethwe"), record))
         self.publish(peer, put(key, NameRecord(container, name, address_of(address), -1, reason_of("attach"), 8)))
+
+    def run(self, peer: PeerName, name: str, *interfaces: str, state: str = "ready", has_volume: bool = False) -> None:
+        """Publish a container `PROJECT-SERVICE-N`. An interface is `ADDRESS`, or `ADDRESS NETWORK`."""
+        holders, cidrs = [], []
+        for address, _, network in (text.partition(" ") for text in interfaces):
+            holders.append(f"endpoint-{address_of(address):064x}")
+            cidrs.append(f"{address}/24")
+            attachment = AttachmentRecord("02:00:00:00:00:07", (cidrs[-1],), "/n", True, "attach", 7, network=network)
+            self.publish(peer, put(attachment_key(holders[-1], "ethwe"), attachment))
+        project, service, _ = name.split("-")
+        record = ContainerRecord(
+            name, state, tuple(holders), tuple(cidrs), project, service, "", (), has_volume, (), "", "", 7
+        )
+        self.publish(peer, put(inventory_key(), InventoryRecord("0.1.0")), put(container_key(f"id-{name}"), record))
 
     def serve(self, revision: int, *targets: str) -> None:
         """Write a service as bob, and an endpoint for the target `db:80` as cat."""

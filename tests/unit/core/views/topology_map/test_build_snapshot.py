@@ -88,8 +88,9 @@ def test_map_with_malformed_peer_facts_serializes_to_json(hosts: Hosts) -> None:
     assert link_id(CAT, CAT) not in topology["links"], "a link from a peer to itself is not shown"
 
 
-def test_oversized_section_is_truncated_with_an_alarm(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_oversized_section_is_truncated_with_a_warning(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(drawing, "ITEMS_MAX", 2)
     topology = hosts.snapshot()
     assert len(topology["peers"]) == 2
-    assert "there are more than 2 peers: the others are not shown" in topology["alarms"]
+    messages = [problem["message"] for problem in topology["problems"].values()]
+    assert "there are more than 2 peers: the others are not shown" in messages

@@ -1,0 +1,130 @@
+"""Decides the state of every host and container, so that `weave ls`, the web UI and the list of problems agree.
+
+Any local user can read the result. Of a container's labels, it has only the Compose project and service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from core.containers.description import READY, STARTING
+from core.containers.index import all_containers, state_of
+from core.defaults import DOCKER_NETWORK
+from core.facts.index import FactIndex
+from core.facts.keys import read_attachment_key, read_retired_key
+from core.facts.types import AttachmentRecord, ContainerRecord, RetiredRecord
+from core.types import PeerName
+from core.views.membership import members_by_peer
+from core.views.past_status import NOT_IN_HISTORY
+from core.views.status import Status
+from core.views.topology_map.container_names import ContainerNames
+
+THIS_HOST, CONNECTED, NOT_CONNECTED, REVOKED, NOT_ADMITTED = (
+    "this host",
+    "connected",
+    "not connected",
+    "revoked",
+    "not admitted",
+)
+"""The states of a host."""
+UNREACHABLE = "unreachable"
+"""The state of a container whose host is not connected, in place of its last known one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Interface:
+    """One attachment of a container."""
+
+    holder: str
+    """The identity under which it is attached."""
+    ifname: str
+    record: AttachmentRecord
+
+
+@dataclass(frozen=True, slots=True)
+class AttachedContainer:
+    """A container with all its interfaces, of which it has at least one."""
+
+    peer: PeerName
+    name: str
+    """What users call it; empty if it has no name."""
+    state: str
+    """`UNREACHABLE`, or one of `core.containers.description.STATES`."""
+    project: str
+    service: str
+    interfaces: tuple[Interface, ...]
+
+    @property
+    def holders(self) -> tuple[str, ...]:
+        """The identities under which it is attached. Docker gives it one on each network."""
+        return tuple(dict.fromkeys(item.holder for item in self.interfaces))
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """Its CIDRs."""
+        return tuple(cidr for item in self.interfaces for cidr in item.record.addresses)
+
+    @property
+    def networks(self) -> tuple[str, ...]:
+        """The names of its networks, sorted."""
+        return tuple(sorted({network_of(item.record) for item in self.interfaces}))
+
+
+def host_states(status: Status, facts: FactIndex) -> dict[PeerName, str]:
+    """Return the state of each host, omitting those that have left or were removed. O(hosts)."""
+    hops, members = dict(status.mesh.next_hops), members_by_peer(status)
+    owners = {owner.peer for owner in (() if status.ipam is None else status.ipam.owners)}
+    removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}
+    direct = {line.peer for line in status.mesh.connections if line.state == "established"}
+    states: dict[PeerName, str] = {}
+    for peer in (item.peer for item in status.mesh.peers):
+        if peer == status.config.peer:
+            states[peer] = THIS_HOST
+            continue
+        if peer in direct or hops.get(peer, peer) != peer:
+            states[peer] = CONNECTED
+        elif peer in owners or (peer not in removed and facts.of(peer, AttachmentRecord)):
+            states[peer] = NOT_CONNECTED
+        else:
+            continue
+        if (member := members.get(peer)) is not None and not member.is_member:
+            states[peer] = REVOKED if member.is_revoked else NOT_ADMITTED
+    return states
+
+
+def container_state(record: ContainerRecord | None, host_state: str | None) -> str:
+    """Return the state of a container on a host in a state of `host_states`."""
+    return state_of(record) if host_state in (THIS_HOST, CONNECTED) else UNREACHABLE
+
+
+def network_of(attachment: AttachmentRecord) -> str:
+    """Return the name of an attachment's network."""
+    return attachment.network or DOCKER_NETWORK
+
+
+def attached_containers(
+    status: Status, facts: FactIndex, states: Mapping[PeerName, str], names: ContainerNames
+) -> list[AttachedContainer]:
+    """Return each attached container once, in the order of its first interface. O(containers)."""
+    described = {
+        (peer, holder): (ident, record) for peer, ident, record in all_containers(facts) for holder in record.holders
+    }
+    grouped: dict[tuple[PeerName, str], list[Interface]] = {}
+    for peer, key, attachment in facts.all(AttachmentRecord):
+        holder, ifname = read_attachment_key(key)
+        ident, _ = described.get((peer, holder), (holder, None))
+        grouped.setdefault((peer, ident), []).append(Interface(holder, ifname, attachment))
+    waiting = {item.container for item in status.attachments if item.waits_for not in ("", NOT_IN_HISTORY)}
+    containers = []
+    for (peer, _), interfaces in grouped.items():
+        holder = interfaces[0].holder
+        _, record = described.get((peer, holder), (holder, None))
+        state = container_state(record, states.get(peer))
+        if state == READY and peer == status.config.peer and any(item.holder in waiting for item in interfaces):
+            state = STARTING
+        project, service = ("", "") if record is None else (record.project, record.service)
+        containers.append(
+            AttachedContainer(peer, names.name_of(peer, holder), state, project, service, tuple(interfaces))
+        )
+    return containers
