@@ -23,14 +23,17 @@ groups:
           summary: "{{ $labels.instance }}: connected to no other host"
           description: "Run 'weave status connections' there: it says why."
 
+      # A failed connection to a host that is reached through a relay is no problem.
       - alert: WeaveConnectionFails
-        expr: sum by (job, instance) (weave_connections{state!="established"}) > 0
+        expr: >-
+          sum by (job, instance) (weave_connections{state!="established"}) > 0
+          and on (job, instance) weave_problems{check="peers"}
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} connections are not established"
           description: >-
-            Run 'weave status connections' there: it says why. For a host that is gone for good, run 'weave forget HOST'.
+            Run 'weave doctor' there: it says why. For a host that is gone for good, run 'weave forget HOST'.
 
       - alert: WeaveLinkLosesPackets
         expr: weave_link_loss_ratio > 0.02

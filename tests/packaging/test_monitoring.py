@@ -36,7 +36,7 @@ HEALTHY = {
     'weave_facts{job="weave", instance="b"}': "9",
     'weave_connections{job="weave", instance="a", state="established"}': "1",
     'weave_connections{job="weave", instance="b", state="established"}': "1",
-    'weave_connections{job="weave", instance="a", state="failed"}': "0",
+    'weave_connections{job="weave", instance="a", state="failed"}': "1",
     'weave_link_loss_ratio{job="weave", instance="a", nickname="b"}': "0.017",
     'weave_link_round_trip_seconds{job="weave", instance="a", nickname="b"}': "0.3",
     'weave_ipam_pending_allocates{job="weave", instance="a"}': "0",
@@ -51,11 +51,11 @@ HEALTHY = {
     'weave_services_silent{job="weave", instance="a"}': "0",
     'weave_sleeve_deaths_total{job="weave", instance="a"}': "1",
 }
-"""The time series of a healthy network, each with its constant value."""
+"""The time series of a healthy network with one relayed host, each with its constant value."""
 FAULTS = {
     "WeaveAgentDown": {'up{job="weave", instance="a"}': "0"},
     "WeaveIsolated": {'weave_connections{job="weave", instance="a", state="established"}': "0"},
-    "WeaveConnectionFails": {'weave_connections{job="weave", instance="a", state="failed"}': "1"},
+    "WeaveConnectionFails": {'weave_problems{job="weave", instance="a", check="peers", kind="peer-unreachable"}': "1"},
     "WeaveLinkLosesPackets": {'weave_link_loss_ratio{job="weave", instance="a", nickname="b"}': "0.03"},
     "WeaveLinkSlow": {'weave_link_round_trip_seconds{job="weave", instance="a", nickname="b"}': "0.02+0.002"},
     "WeaveRequestsWait": {'weave_ipam_pending_claims{job="weave", instance="a"}': "1"},
