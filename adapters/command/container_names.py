@@ -18,6 +18,8 @@ LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
 LONG_ID_SIZE = 64
 SHORT_SIZE = 12
 """Digits of an ID that Docker shows."""
+SHORT_ID = "[0-9a-f]{12}"
+"""A hostname that Docker has generated."""
 TIMEOUT_S = 2.0
 """The timeout for name lookups at the agent. Short IDs are better than delayed output."""
 
@@ -63,6 +65,7 @@ def _names_in_dns() -> dict[str, str]:
 
     try:
         entries = json.loads(query(control_socket(), "/name", timeout_s=TIMEOUT_S))
-        return {str(entry["ContainerID"]): str(entry["Hostname"]).partition(".")[0] for entry in reversed(entries)}
+        pairs = ((str(entry["ContainerID"]), str(entry["Hostname"]).partition(".")[0]) for entry in reversed(entries))
+        return {ident.removeprefix("endpoint-"): name for ident, name in pairs if not re.fullmatch(SHORT_ID, name)}
     except (AgentError, ValueError, KeyError, TypeError):
         return {}

@@ -174,10 +174,8 @@ class Enforcement(Component):
                 self._context.answer(request, drops_text(self._context, self.tables, drops))
             case PolicyExplain():
                 try:
-                    text = "allowed: there is no network policy\n"
-                    if self._containers is not None:
-                        text = explain(self._context, self.registry, self.tables, command)
-                    self._context.answer(request, text)
+                    tables = None if self._containers is None else self.tables
+                    self._context.answer(request, explain(self._context, self.registry, tables, command))
                 except AmbiguousTarget as error:
                     self._context.refuse(request, str(error))
 

@@ -9,7 +9,7 @@ from core.containers.index import by_holder
 from core.context import Context
 from core.events import PolicyExplain
 from core.facts.keys import workload_key
-from core.facts.types import NameRecord, WorkloadRecord
+from core.facts.types import ContainerRecord, ServiceRecord, WorkloadRecord
 from core.formats.numbers import whole_number
 from core.policy.bypass import network_text, network_towards, networks_text, remedy
 from core.policy.compiler import Tables
@@ -17,6 +17,13 @@ from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
 from core.policy.model import PROTOCOLS, Decision, evaluate, order
 from core.policy.registry import PolicyRegistry
+from core.policy.shared_networks import (
+    identities_at,
+    identities_named,
+    networks_by_identity,
+    networks_of,
+    with_siblings,
+)
 from core.policy.verdicts import has_port, readings
 from core.types import PORT_MAX, Address, PeerName, Subnet, address_of, address_text, is_v4, utc_text
 
@@ -40,15 +47,50 @@ class End:
     """None for an external address."""
 
 
-def explain(context: Context, registry: PolicyRegistry, tables: Tables, command: PolicyExplain) -> str:
-    """Return the answer, several lines. Raises: AmbiguousTarget."""
+def explain(context: Context, registry: PolicyRegistry, tables: Tables | None, command: PolicyExplain) -> str:
+    """Return the answer, several lines. `tables` is None while there is no policy. Raises: AmbiguousTarget."""
+    _port(command.port)
+    senders = with_siblings(context.facts, _identities(context, command.source))
+    is_service = any(record.name == command.target for _, _, record in context.facts.all(ServiceRecord))
+    receivers = [] if is_service and tables is None else _identities(context, command.target)
+    networks = networks_by_identity(context.facts)
+    ours, theirs = networks_of(senders, networks), networks_of(receivers, networks)
+    if ours and theirs:
+        shared = next((network for network in ours if network in theirs), None)
+        if shared is None:
+            return _no_shared_network_text(command, ours, theirs)
+        senders, receivers = ([key for key in keys if networks.get(key) == shared] for keys in (senders, receivers))
+    if tables is None:
+        return "allowed: there is no network policy\n"
+    sources = _ends(context, tables, command.source, senders)
+    return _verdict(context, registry, tables, command, (sources, _ends(context, tables, command.target, receivers)))
+
+
+def _no_shared_network_text(command: PolicyExplain, ours: list[str], theirs: list[str]) -> str:
+    source, target = command.source, command.target
+    return (
+        f"unreachable: {source} to {target}\n"
+        f"  they share no network: {source} is on {', '.join(ours)}, and {target} is on {', '.join(theirs)}\n"
+        f"  add a common network to both services in their Compose files, or run 'docker network connect {theirs[0]} "
+        "CONTAINER' on the source's host\n"
+    )
+
+
+def _verdict(
+    context: Context,
+    registry: PolicyRegistry,
+    tables: Tables,
+    command: PolicyExplain,
+    ends: tuple[list[End], list[End]],
+) -> str:
+    """Return what the policies decide. Raises: AmbiguousTarget."""
     protocol, port = _port(command.port)
-    sources, targets = _ends(context, tables, command.source), _ends(context, tables, command.target)
+    sources, targets = ends
     pairs = [(src, dst) for src in sources for dst in targets if is_v4(src.address) == is_v4(dst.address)]
     if not pairs:
         raise AmbiguousTarget(f"{command.source} and {command.target} have no addresses of the same family")
     containers = by_holder(context.facts)
-    sender, receiver = (containers.get(ends[0].key or ("", "")) for ends in (sources, targets))
+    sender, receiver = (containers.get(end[0].key or ("", "")) for end in ends)
     source, target = min(pairs, key=lambda pair: bool(sender and network_towards(sender, pair[1].address)))
     to = f"{target.title} on {port}/{command.port.partition('/')[2] or 'tcp'}"
     if source.key is not None and source.key == target.key:
@@ -125,13 +167,29 @@ def _decision_lines(registry: PolicyRegistry, end: End, decision: Decision, dire
             yield f"    since {utc_text(known.record.at_ms)} UTC, by {known.record.author}"
 
 
-def _ends(context: Context, tables: Tables, text: str) -> list[End]:
-    """Resolve an argument to the addresses that it refers to. Raises: AmbiguousTarget."""
+def _identities(context: Context, text: str) -> list[WorkloadId]:
+    """Return the containers that an argument refers to; none for an external address. Raises: AmbiguousTarget."""
+    if (address := _address(text)) is not None:
+        return identities_at(context.facts, address)
+    if matches := identities_named(context.facts, text):
+        return matches
+    raise _not_found(text)
+
+
+def _address(text: str) -> Address | None:
     try:
-        address = address_of(text.removeprefix("[").removesuffix("]"))
+        return address_of(text.removeprefix("[").removesuffix("]"))
     except ValueError:
-        matches = dict.fromkeys((*_by_title(context, text), *_by_name(context, text)))
-    else:
+        return None
+
+
+def _not_found(text: str) -> AmbiguousTarget:
+    return AmbiguousTarget(f"no container named {text[:64]!r} is on the network; see 'weave ls'")
+
+
+def _ends(context: Context, tables: Tables, text: str, matches: list[WorkloadId]) -> list[End]:
+    """Resolve an argument, which has these `matches`, to the addresses that it refers to. Raises: AmbiguousTarget."""
+    if (address := _address(text)) is not None:
         holder = tables.holder(address)
         if holder is None:
             return [End(address_text(address), address, Workload(None), None)]
@@ -141,24 +199,9 @@ def _ends(context: Context, tables: Tables, text: str) -> list[End]:
         names = ", ".join(_title(context, key) for key in present[:MATCHES_MAX])
         raise AmbiguousTarget(f"{text} is ambiguous, it matches {names}: use NAMESPACE/NAME or an address")
     if not present:
-        raise AmbiguousTarget(f"no container named {text[:64]!r} is on the network; run 'weave ps' on its host")
+        raise _not_found(text)
     workload = tables.classes.workloads[present[0]]
     return [End(_title(context, present[0]), address, workload, present[0]) for address in workload.addresses]
-
-
-def _by_title(context: Context, text: str) -> Iterator[WorkloadId]:
-    for peer, key, record in context.facts.all(WorkloadRecord):
-        container = key.partition("/")[2]
-        if text in (record.name, f"{record.namespace}/{record.name}", container):
-            yield peer, container
-
-
-def _by_name(context: Context, text: str) -> Iterator[WorkloadId]:
-    name = text.rstrip(".").lower()
-    for peer, _, record in context.facts.all(NameRecord):
-        full = record.name.rstrip(".").lower()
-        if full == name or full.partition(".")[0] == name:
-            yield peer, record.container
 
 
 def _title(context: Context, key: WorkloadId) -> str:

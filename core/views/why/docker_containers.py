@@ -28,7 +28,10 @@ def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
             yield Step(f"it shares the network of another container: {', '.join(record.networks)}", is_main=True)
         state = state_of(record)
         effect = "" if state == READY else ", so shared DNS names and services omit it while another container is ready"
-        yield Step(f"Docker's container {record.name} is {state}{effect}", record.at_ms, is_main=True)
+        text = f"is {state}{effect}"
+        if peer != evidence.me and not evidence.past.reachable(peer):
+            text = f"is unreachable, like its host; it was last {state}"
+        yield Step(f"Docker's container {record.name} {text}", record.at_ms, is_main=True)
         yield Step(_listing(evidence, peer, record), depth=1, is_main=record.sharing != DISABLED)
 
 

@@ -7,10 +7,12 @@ container and a DNS name; all of them are then explained.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 
+from core.defaults import ENDPOINT
 from core.facts.keys import (
     ATTACHMENT_PREFIX,
     FENCE_PREFIX,
@@ -124,7 +126,18 @@ def explain(
     steps = list(parts[0][2])
     for _, headline, more in parts[1:]:
         steps += [Step(headline, is_main=True), *(step.one_level_deeper() for step in more)]
-    return Explanation(what, kind, parts[0][1], tuple(steps))
+    return _with_container_names(Explanation(what, kind, parts[0][1], tuple(steps)), evidence)
+
+
+def _with_container_names(explanation: Explanation, evidence: Evidence) -> Explanation:
+    """Replace the IDs of Docker's endpoints, which `docker ps` does not show, with the names of their containers."""
+    by_id = {holder: record.name for holder, _, _, record in docker_identities(evidence)}
+
+    def named(text: str) -> str:
+        return re.sub(f"{ENDPOINT}[0-9a-f]+", lambda match: by_id.get(match[0], match[0]), text)
+
+    steps = tuple(replace(step, text=named(step.text)) for step in explanation.steps)
+    return replace(explanation, headline=named(explanation.headline), steps=steps)
 
 
 def _meaning(what: str, evidence: Evidence) -> _Meaning:
@@ -170,7 +183,8 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     pods = tuple(read_workload_key(fact.key) for fact in evidence.live(WorkloadRecord) if title_of(fact.body) == what)
     if pods:
         return pods
-    named = [holder for holder, _, ident, record in docker_identities(evidence) if what in (ident, record.name)]
+    local_first = sorted(docker_identities(evidence), key=lambda identity: identity[1] != evidence.me)
+    named = [holder for holder, _, ident, record in local_first if what in (ident, record.name)]
     if named:
         return tuple(named)
     by_prefix = [ident for ident in every if ident.startswith(what)] if len(what) >= PREFIX_MIN else []
@@ -233,10 +247,12 @@ def _ident_in(key: str) -> str:
 def _unknown(what: str, evidence: Evidence) -> Explanation:
     shown = what[:QUESTION_SIZE_MAX]
     peers = {fact.body.nickname or fact.peer: None for fact in evidence.live(PeerRecord)}
+    by_id = {holder: record.name for holder, _, _, record in docker_identities(evidence)}
+    domain = f".{evidence.past.context.config.domain}"
     searched: tuple[tuple[str, Callable[[], tuple[str, ...]]], ...] = (
         ("peer", lambda: tuple(peers)),
-        ("container", lambda: _idents(evidence)),
-        ("name", lambda: names(evidence)),
+        ("container", lambda: tuple(dict.fromkeys(by_id.get(ident, ident) for ident in _idents(evidence)))),
+        ("DNS record", lambda: tuple(name.removesuffix(domain) for name in names(evidence))),
         ("service", lambda: services(evidence)),
     )
     steps = []

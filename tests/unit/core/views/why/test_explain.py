@@ -74,7 +74,7 @@ def test_unknown_name_lists_what_was_searched_and_similar_names(cluster: Cluster
     assert lines(explanation) == [
         "no peer has that name (3 searched)",
         "no container has that name (1 searched); similar: website",
-        "no name has that name (0 searched)",
+        "no DNS record has that name (0 searched)",
         "no service has that name (0 searched)",
     ]
 
