@@ -96,6 +96,7 @@ class Transport(AgentPart):
         identity: Identity | None = None,
         keyring: Keyring | None = None,
         take_stream: Callable[[bytes, socket.socket], object] = lambda *_: None,
+        on_dial_failed: Callable[[DialFailed], None] = lambda _: None,
         log: WriteLog = lambda *_: None,
     ) -> None:
         """Prepare to listen on `port` of `host`, or of all addresses if `host` is empty.
@@ -109,6 +110,7 @@ class Transport(AgentPart):
         self._authenticator = Authenticator(key, identity)
         self._keyring = keyring or Keyring()
         self._take_stream = take_stream
+        self._on_dial_failed = on_dial_failed
         self._host = host
         self._port = port
         self._connections: dict[LinkId, _Connection] = {}
@@ -201,7 +203,9 @@ class Transport(AgentPart):
     async def _dial(self, target: str) -> None:
         refused = await self._authenticator.call(target, partial(self._connect, target))
         if refused is not None:
-            self._report(DialFailed(target, refused.reason, refused.code))
+            event = DialFailed(target, refused.reason, refused.code)
+            self._on_dial_failed(event)
+            self._report(event)
 
     async def _connect(self, target: str, attempt: int) -> Refused | None:
         """Dial one connection and report it; return the reason if it fails."""

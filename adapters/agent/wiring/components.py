@@ -18,6 +18,7 @@ from adapters.agent.lifecycle.configuration import Configuration
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.link_figures import LinkFigures
 from adapters.agent.loop import Loop, StateMachine
+from adapters.agent.mesh.host_log import HostLog
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.network_lock import load_identity
 from adapters.agent.mesh.transport import Transport
@@ -95,6 +96,8 @@ def create_components(
     ]
     links = LinkFigures(replica.mesh, sleeve.link_quality, driver.traffic)
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
+    host_log = HostLog(replica.mesh.sessions, log.write)
+    replica.mesh.sessions.listeners += (host_log,)
     parts: list[AgentPart] = [
         Transport(
             loop.report,
@@ -104,6 +107,7 @@ def create_components(
             identity=identity,
             keyring=keyring,
             take_stream=sleeve.take_stream,
+            on_dial_failed=host_log.dial_failed,
             log=log.write,
         ),
         KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
