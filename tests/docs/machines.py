@@ -105,6 +105,10 @@ class Machines:
         """Return the command that starts a shell on a host."""
         return self._hosts[host].command("bash")
 
+    def network_prefix(self, host: str) -> tuple[str, ...]:
+        """Return the prefix that runs a program of this machine, such as a browser, on a host's network."""
+        return tuple(self._lab.command(host))
+
     def need_docker(self, host: str) -> None:
         """Ensure that Docker is running on a host and has the images of the examples."""
         if host in self._has_docker:
