@@ -87,7 +87,7 @@ SECTIONS = (
     ("Host", "", HOST_METRICS),
     (
         "Peers",
-        "A figure that is [unknown](../how-to/monitoring.md#latency-and-loss) has no series. In a "
+        "A figure that is [unknown](../how-to/monitoring.md#link-quality) has no series. In a "
         "[large network](../explanation/large-networks.md), traffic is reported only for neighbours.",
         PEER_METRICS,
     ),
