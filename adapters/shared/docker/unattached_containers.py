@@ -94,8 +94,8 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
     connect = f"run 'docker network connect {DOCKER_NETWORK} {name}', or create it with --net={DOCKER_NETWORK}"
     if COMPOSE_PROJECT in inspected.labels:
         connect = (
-            f"add the external network {DOCKER_NETWORK} to its service under 'networks:' in the Compose file, and run "
-            "'docker compose up -d'"
+            "let its project's networks span hosts (see 'weave help compose-override'), or add the external network "
+            f"{DOCKER_NETWORK} to its service under 'networks:'; then run 'docker compose up -d'"
         )
     if mode not in ("default", "bridge", "none"):
         why = f"it is on Docker's network {mode}, which weavenet does not manage"
