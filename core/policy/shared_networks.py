@@ -59,6 +59,11 @@ def _matches(facts: FactIndex, text: str) -> Iterator[WorkloadId]:
     for peer, ident, container in all_containers(facts):
         if text in (ident, container.name):
             yield from ((peer, holder) for holder in container.holders)
+            # A sidecar has the addresses of the container whose network namespace it shares.
+            shared = [entry.rpartition(" ")[2] for entry in container.networks if not container.holders]
+            for key, attachment in facts.of(peer, AttachmentRecord) if shared else ():
+                if any(cidr in shared for cidr in attachment.addresses):
+                    yield peer, read_attachment_key(key)[0]
     for peer, key, _ in facts.all(AttachmentRecord):
         if read_attachment_key(key)[0] == text:
             yield peer, text

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from core.containers.description import READY
 from core.containers.index import ready_or_all
 from core.dns.record_owners import RecordOwners
+from core.dns.records import is_in_network
 from core.facts.keys import read_name_key
 from core.facts.types import NameRecord, PortRecord, TextRecord
 from core.types import Address, PeerName, address_text
@@ -14,6 +15,8 @@ from core.views.why.evidence import Evidence, ParsedFact, Step, cited
 
 EARLIER_MAX = 20
 """Earlier answers that are shown; of more, the newest."""
+NETWORKS_MAX = 20
+"""The networks on which one name is explained. Each of them takes a pass over all records."""
 
 
 def absolute(text: str, domain: str) -> str:
@@ -32,6 +35,14 @@ def names(evidence: Evidence) -> tuple[str, ...]:
     registered.update(dict.fromkeys(fact.body.name.lower() for fact in evidence.live(TextRecord)))
     registered.update(dict.fromkeys(_service(fact.body) for fact in evidence.live(PortRecord)))
     return tuple(registered)
+
+
+def matching_names(evidence: Evidence, text: str) -> tuple[str, ...]:
+    """Return the registered names that a word means. On a named network, it is `NAME` or `NAME.NETWORK`."""
+    own, relative = absolute(text, evidence.past.context.config.domain), text.lower().removesuffix(".")
+    on_networks = (fact.body.name.lower() for fact in evidence.live(NameRecord) if is_in_network(fact.body))
+    matches = {name for name in on_networks if relative in (name[:-1], name[:-1].rpartition(".")[0])}
+    return (*((own,) if own in names(evidence) else ()), *sorted(matches - {own})[:NETWORKS_MAX])
 
 
 def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:

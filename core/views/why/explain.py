@@ -33,7 +33,7 @@ from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
 from core.views.why.address import address_steps, holder_names
-from core.views.why.dns_records import absolute, name_steps, names
+from core.views.why.dns_records import absolute, matching_names, name_steps, names
 from core.views.why.docker_containers import docker_identities, docker_steps
 from core.views.why.evidence import NO_LINKS, Evidence, Links, Step
 from core.views.why.history import HistoryFact
@@ -77,8 +77,8 @@ class _Meaning:
     """Peers with that name or nickname."""
     containers: tuple[str, ...]
     """Identities that equal the word or begin with it."""
-    name: str
-    """A registered name; empty if there is none."""
+    names: tuple[str, ...]
+    """Registered DNS names: that in the weave domain, and those on named networks."""
     service: str
     """A present or removed service; empty if there is none."""
 
@@ -98,6 +98,7 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     if not meaning.peers and meaning.address is None:
         terms.add(f"/{absolute(what, past.context.config.domain)}/")
         terms.add(f"/{what}/")
+        terms.add_all(f"/{name}/" for name in meaning.names)
     return tuple(terms)
 
 
@@ -118,8 +119,7 @@ def explain(
     if meaning.service:
         parts.append(("service", *service_steps(evidence, meaning.service)))
     parts += [("container", *_container_steps(evidence, container)) for container in meaning.containers]
-    if meaning.name:
-        parts.append(("name", *name_steps(evidence, meaning.name)))
+    parts += [("name", *name_steps(evidence, name)) for name in meaning.names]
     if not parts:
         return _unknown(what, evidence)
     kind = "+".join(dict.fromkeys(kind for kind, _, _ in parts))
@@ -142,17 +142,16 @@ def _with_container_names(explanation: Explanation, evidence: Evidence) -> Expla
 
 def _meaning(what: str, evidence: Evidence) -> _Meaning:
     if not 0 < len(what) <= QUESTION_SIZE_MAX:
-        return _Meaning(None, (), (), "", "")
+        return _Meaning(None, (), (), (), "")
     facts = evidence.past.context.facts
     named = [peer for peer in facts.peers() if peer == what]
     if not named:
         named = [fact.peer for fact in evidence.live(PeerRecord) if fact.body.nickname == what]
-    name = absolute(what, evidence.past.context.config.domain)
     return _Meaning(
         address=_address(what),
         peers=tuple(named),
         containers=_containers(what, evidence),
-        name=name if name in names(evidence) else "",
+        names=matching_names(evidence, what),
         service=what.lower() if what.lower() in services(evidence) else "",
     )
 

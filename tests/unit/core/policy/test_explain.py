@@ -53,6 +53,13 @@ def test_without_a_policy_only_containers_that_exist_are_allowed() -> None:
         assert "no container named 'nosuch'" in host.run_command(PolicyExplain(source, target, "80"))
 
 
+def test_sidecar_is_on_the_networks_of_the_container_whose_namespace_it_shares() -> None:
+    host = host_with(api=("front",), db=("back",))
+    sidecar = replace(CONTAINER, name="vpn", holders=(), addresses=(), networks=("front 10.32.0.102/24",))
+    host.hears(OTHER, [put(container_key("id-vpn"), sidecar)])
+    assert "vpn is on front, and db is on back" in host.run_command(PolicyExplain("vpn", "db", "5432"))
+
+
 def test_containers_that_share_no_network_are_unreachable() -> None:
     host = host_with(proxy=("front",), api=("front", "back"), db=("back",))
     assert host.run_command(PolicyExplain("api", "db", "5432")).startswith("allowed")
