@@ -15,9 +15,10 @@ from typing import Protocol
 
 from core.component import Component
 from core.containers.index import ready_or_all
+from core.containers.names import network_label
 from core.context import Context
 from core.defaults import EXTERN
-from core.dns.answer_types import HostAnswer
+from core.dns.answer_types import HostAnswer, NameAnswers
 from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, is_within, key_of, problem_of
 from core.dns.local_names import LocalNames
 from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection, network_key
@@ -304,9 +305,20 @@ class Registry(Component):
         is_outside = name.count(".") > 1 and not is_within(name, domain) and not problem_of(name)
         key = key_of(name if is_outside else absolute(command.name, domain))
         own = self._zone.answers(key) if command.project or not is_outside else None
-        found = [own or self._zone.answers(network_key(key.removesuffix(domain)))]
+        found = [own or self._on_network(name if is_outside else key.removesuffix(domain))]
+        if is_outside and found == [None] and not (command.project or command.only_ready):
+            raise InvalidDnsName(
+                f"{command.name} is not in the domain {domain}, and is not NAME.NETWORK of a running container"
+            )
         for answers in (*found, *(self._zone.on_networks(name) if command.project else ())):
             yield from () if answers is None else answers.hosts
+
+    def _on_network(self, name: str) -> NameAnswers | None:
+        """Return the answers for `NAME.NETWORK.`, of which both parts may contain dots."""
+        labels = name.removesuffix(".").split(".")
+        parts = ((".".join(labels[:at]), ".".join(labels[at:])) for at in range(1, len(labels)))
+        names = (*(f"{short}.{network_label(network)}." for short, network in parts), name)
+        return next(filter(None, (self._zone.answers(network_key(item)) for item in names)), None)
 
     def _wanted(self, command: NameAdd, name: str) -> Iterator[tuple[str, NameRecord | PortRecord | TextRecord]]:
         """Yield keys and bodies of the facts that a command specifies. Raises: ValueError."""

@@ -20,6 +20,7 @@ from typing import TypeGuard
 from core.component import Component
 from core.containers.description import READY, STARTING
 from core.context import Context
+from core.defaults import IFNAME
 from core.dns.answer_types import NETWORK_KEY_PREFIX, HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.dns.fqdn import TTL_MAX_S, is_within, problem_of
 from core.dns.reachability_hold import TIMER, ReachabilityHold
@@ -40,7 +41,8 @@ from core.dns.status import NameStatus
 from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.facts.causes import Mark
-from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
+from core.facts.keys import attachment_key
+from core.facts.types import AttachmentRecord, LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
 from core.ordered_set import OrderedSet
 from core.types import V4_MAPPED, Address, PeerName
 
@@ -253,7 +255,7 @@ class Zone(Component):
     def _host_answer(self, peer: PeerName, record: NameRecord) -> HostAnswer:
         owner = self._owners.of(peer, record)
         return HostAnswer(
-            record.name,
+            self._with_network_name(peer, record) if is_in_network(record) else record.name,
             Address(record.address),
             self._ttl_s(record),
             rank=int(peer != self._context.me),
@@ -263,6 +265,12 @@ class Zone(Component):
             project=owner.project,
             group=owner.group,
         )
+
+    def _with_network_name(self, peer: PeerName, record: NameRecord) -> str:
+        """Return `NAME.NETWORK.` with Docker's name of the network in place of its label, which may be escaped."""
+        attachment = self._context.facts.get(peer, attachment_key(record.container, IFNAME), AttachmentRecord)
+        name = f"{record.name.rsplit('.', 2)[0]}.{attachment.network}." if attachment is not None else ""
+        return name if name and not problem_of(name) else record.name
 
     def _records_of(self, key: str) -> list[tuple[tuple[PeerName, str], Record]]:
         """Return the facts about a name, in order.

@@ -6,10 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from core.containers.description import READY, Description
+from core.containers.description import READY, Description, Endpoint
+from core.containers.names import network_label
 from core.containers.registration import TIMER
 from core.dns import registry
-from core.events import ContainerGone, ContainerInspected, ContainersListed, NameLookup, NameRemove
+from core.dns.records import network_key
+from core.events import AttachRequested, ContainerGone, ContainerInspected, ContainersListed, NameLookup, NameRemove
 from core.policy.workloads import workload_of
 from core.types import Instant
 from tests.unit.core.containers.docker_host import DockerHost
@@ -84,3 +86,14 @@ def test_late_description_from_before_the_container_joined_keeps_its_labels() ->
     web(host := DockerHost())
     host.happens(ContainerInspected(Description("a", "web", READY)))
     assert workload_of(host.replica.facts, ME, HOLDER).labels == ("app=web",)
+
+
+@pytest.mark.parametrize("network", ["shop", "Shop", "jitsi_meet.jitsi"])
+def test_names_on_a_named_network_are_qualified_with_its_docker_name(network: str) -> None:
+    host = DockerHost()
+    cidr = host.send_request(lambda request: AttachRequested(request, HOLDER, "ethwe", "", (), True, network=network))
+    endpoint = Endpoint(network, HOLDER, cidr, is_ours=True, is_named=True)
+    host.happens(ContainerInspected(Description("a", "web", READY, True, (endpoint,))))
+    (answer,) = host.replica.zone.answers(network_key(f"web.{network_label(network)}.")).hosts
+    assert answer.name == f"web.{network}."
+    assert host.command(NameLookup(f"web.{network}")) == cidr.partition("/")[0]
