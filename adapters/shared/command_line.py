@@ -40,6 +40,12 @@ def run_program(action: Callable[[], int]) -> int:
         return 0
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
+    except PermissionError as error:
+        if os.geteuid() == 0:
+            raise
+        # Any code that reads the host's state can be the first to notice a forgotten sudo.
+        print_stderr(f"weave must be run as 'root': {error.filename or 'this command'} is for root only")
+        return 1
     except OSError as error:
         if error.errno != errno.ENOSPC:
             raise

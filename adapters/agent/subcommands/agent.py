@@ -20,7 +20,7 @@ from adapters.shared.agent_process import (
     write_options,
     write_pid,
 )
-from adapters.shared.command_line import Failure, protect_files
+from adapters.shared.command_line import Failure, ensure_root, protect_files
 from adapters.shared.password import PasswordError
 
 
@@ -33,6 +33,8 @@ def agent(args: list[str]) -> int:
         start = startup.resolve(args, internal, os.environ, is_awaited=ready_fd is not None)
     except (Failure, LaunchError, PasswordError, OSError) as error:
         main.report_to_launcher(ready_fd, str(error))
+        if isinstance(error, PermissionError):
+            ensure_root()
         raise Failure(str(error) if isinstance(error, Failure) else f"weave agent: {error}") from error
     settings = start.settings
     if start.replaces is not None:

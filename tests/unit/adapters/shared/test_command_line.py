@@ -24,8 +24,15 @@ def test_ctrl_c_exits_with_130_but_other_errors_are_not_hidden(monkeypatch: pyte
     for name in ("stdout", "stderr"):
         monkeypatch.setattr(sys, name, io.StringIO())
     assert run_program(raising(KeyboardInterrupt())) == 130
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
     with pytest.raises(PermissionError):
         run_program(raising(OSError(errno.EACCES, "denied")))
+
+
+def test_a_forgotten_sudo_gets_one_line(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert run_program(raising(OSError(errno.EACCES, "denied", "/var/lib/weave/journal.db"))) == 1
+    assert capsys.readouterr() == ("", "weave must be run as 'root': /var/lib/weave/journal.db is for root only\n")
 
 
 def test_output_is_utf_8_in_any_locale(monkeypatch: pytest.MonkeyPatch) -> None:
