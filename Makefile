@@ -125,11 +125,15 @@ constraints:
 	rm -rf build/constraints
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
-demo: setup
+demo:
+	@bench/demo_requirements.sh $@ $(VENV)
+	@$(MAKE) --no-print-directory --silent setup
 	@$(PY) -m bench.demo
 
 # The same hosts, left running to try things on.
-play: setup
+play:
+	@bench/demo_requirements.sh $@ $(VENV)
+	@$(MAKE) --no-print-directory --silent setup
 	@$(PY) -m bench.play
 
 # Cache the programs for tests/kubernetes: downloaded if micromamba is installed, otherwise built in some minutes.
