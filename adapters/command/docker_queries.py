@@ -18,6 +18,7 @@ from urllib.parse import quote
 
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.networks import is_ours
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import (
     UNCHANGED,
@@ -127,13 +128,18 @@ def by_endpoint() -> Mapping[str, str]:
         raise _not_docker(daemon) from error
 
 
-def containers_on(daemon: str, network: str) -> tuple[str, ...]:
-    """Return the IDs of the running containers on a Docker network, or none if the daemon does not respond."""
+def containers_by_network(daemon: str, drivers: Collection[str]) -> dict[str, list[str]]:
+    """Return the IDs of the running containers on each network of these drivers; none without a valid response."""
+    attached = {}
     try:
-        details = {} if is_stopped(daemon) else _get(daemon, f"/networks/{quote(network, safe='')}", NAMES_TIMEOUT_S)
-    except DockerError:
-        return ()
-    return tuple(details.get("Containers") or ()) if isinstance(details, dict) else ()
+        for network in () if is_stopped(daemon) else _get(daemon, "/networks", NAMES_TIMEOUT_S):
+            if is_ours(network, drivers):
+                # The list of networks omits their containers.
+                details = _get(daemon, f"/networks/{quote(network['Id'], safe='')}", NAMES_TIMEOUT_S)
+                attached[network["Name"]] = list(details.get("Containers") or ())
+    except (DockerError, KeyError, TypeError, AttributeError):
+        return {}
+    return {name: ids for name, ids in attached.items() if ids}
 
 
 def unattached_containers(attached: Collection[str]) -> list[UnattachedContainer]:
@@ -179,16 +185,20 @@ def names() -> dict[str, str]:
     return by_id
 
 
-def send_request(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
-    """Return the daemon's parsed response, or None if it is empty. No timeout. Raises: Missing, DockerError."""
-    raw = send_request_raw(daemon, method, path, body)
+def send_request(
+    daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None, *, limit_s: float | None = None
+) -> Any:  # arbitrary JSON
+    """Return the daemon's parsed response, None if it is empty. No timeout by default. Raises: Missing, DockerError."""
+    raw = send_request_raw(daemon, method, path, body, limit_s=limit_s)
     return _parsed(daemon, raw) if raw else None
 
 
-def send_request_raw(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
-    """Return the daemon's raw response. No timeout. Raises: Missing, DockerError."""
+def send_request_raw(
+    daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None, *, limit_s: float | None = None
+) -> bytes:
+    """Return the daemon's raw response. No timeout by default. Raises: Missing, DockerError."""
     data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
-    return _request(daemon, method, path, data, kind)
+    return _request(daemon, method, path, data, kind, limit_s)
 
 
 def load(daemon: str, image: Path) -> None:

@@ -31,7 +31,7 @@ from adapters.shared.command_line import (
 )
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
 from adapters.shared.peer_name import JOURNAL_FILE
-from core.defaults import DOCKER_NETWORK, PROXY_SOCKET
+from core.defaults import PROXY_SOCKET
 
 PROXY_IN_USE = """\
 WARNING: It appears that your environment is configured to use the Weave Docker API proxy.
@@ -45,7 +45,7 @@ The Docker API proxy stops too. To keep using Docker in a shell in which you ran
 
   eval $(weave env --restore)"""
 STILL_ATTACHED = """\
-WARNING: the following containers are still attached to network "weave":
+WARNING: the following containers are still attached to network "{}":
   {}
 Docker operations involving those containers may pause or fail
 while Weave is not running"""
@@ -105,7 +105,9 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
+    from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
+    from adapters.shared.options.docker_plugin import PluginOptions
 
     parsed = Arguments("reset", args)
     parsed.expect()
@@ -122,6 +124,10 @@ def reset(args: list[str]) -> int:
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
+    if pid is None:
+        _warn_of_attached(agent_process.last_options(runtime))
+    elif (plugin := settings.of(PluginOptions)) is not None:
+        release_networks(plugin)
     _remind_of_shells()
     if not container.end(runtime) and pid is not None:
         request_best_effort("POST", "/stop")
@@ -226,8 +232,8 @@ def _remind_of_shells() -> None:
 
 
 def _warn_of_attached(options: list[str]) -> None:
-    """Warn about containers on the default network, which Docker cannot manage without our plugin."""
-    from adapters.command.docker_queries import containers_on
+    """Warn about containers on the plugin's networks, which Docker cannot manage without the plugin."""
+    from adapters.command.docker_queries import containers_by_network
     from adapters.shared.options.docker_plugin import PluginOptions
     from core.defaults import SHORT_ID_SIZE
 
@@ -235,11 +241,11 @@ def _warn_of_attached(options: list[str]) -> None:
         plugin = settings_of(options).of(PluginOptions)
     except Failure:
         return
-    attached = containers_on(plugin.docker, DOCKER_NETWORK) if plugin and plugin.network and plugin.docker else ()
-    if attached:
-        print(
-            STILL_ATTACHED.format(" ".join(container_id[:SHORT_ID_SIZE] for container_id in attached)), file=sys.stderr
-        )
+    if plugin is None or not plugin.docker:
+        return
+    for network, attached in containers_by_network(plugin.docker, [driver.name for driver in plugin.drivers]).items():
+        ids = " ".join(container_id[:SHORT_ID_SIZE] for container_id in attached)
+        print_stderr(STILL_ATTACHED.format(network, ids))
 
 
 def _password(verb: str, args: list[str]) -> tuple[str, list[str]]:
