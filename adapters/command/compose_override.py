@@ -21,10 +21,10 @@ from adapters.command.arguments import Arguments
 from adapters.command.compose_config import ComposeError, read_config
 from adapters.command.table import COMMANDS
 from adapters.shared.command_line import Failure, print_stderr
-from adapters.shared.docker.networks import DRIVERS
+from adapters.shared.docker.networks import DRIVERS, NAMED_DRIVER
 from core.defaults import DOCKER_NETWORK
 
-DRIVER, NO_IPAM = "weavenet", "null"
+NO_IPAM = "null"
 DEFAULT = "default"
 """The network of the services that name none."""
 FLAGS = ("internal", "attachable")
@@ -83,7 +83,7 @@ def override_of(config: object) -> Override:
     for key, network in networks.items():
         if _is_external(network):
             notes += _external_notes(key, network, pinned.get(key, []))
-        elif _text(network, "driver") in set(DRIVERS) - {DRIVER}:
+        elif _text(network, "driver") in set(DRIVERS) - {NAMED_DRIVER}:
             notes.append(f"network {key} is not converted: it already spans hosts with the driver {network['driver']}")
         elif obstacles := "; ".join(_obstacles(network, pinned.get(key, []))):
             remedy = "To convert it, remove that from the Compose file, and run this command again"
@@ -97,7 +97,7 @@ def override_of(config: object) -> Override:
 
 
 def _definition(key: str, network: Fields, project: str) -> Fields:
-    definition: dict[str, object] = {"driver": DRIVER, "ipam": {"driver": NO_IPAM}}
+    definition: dict[str, object] = {"driver": NAMED_DRIVER, "ipam": {"driver": NO_IPAM}}
     # Compose 2 also prints the names that it derives. With those, every copy of the project would share its networks.
     if (name := _text(network, "name")) and name != f"{project}_{key}":
         definition["name"] = name
@@ -115,7 +115,7 @@ def _version(config: Fields) -> Fields:
 def _obstacles(network: Fields, pinned: list[str]) -> Iterator[str]:
     """Yield the settings of a network that the driver does not support."""
     driver, ipam = _text(network, "driver"), _fields(network.get("ipam"), "ipam")
-    if driver not in ("", "default", "bridge", DRIVER):
+    if driver not in ("", "default", "bridge", NAMED_DRIVER):
         yield f"it has the driver {driver}"
     if network.get("driver_opts"):
         yield "it has driver_opts"
@@ -143,10 +143,10 @@ def _external_notes(key: str, network: Fields, pinned: list[str]) -> Iterator[st
     if name in DOCKERS_NETWORKS:
         yield f"network {key} is not converted: it is Docker's own network {name}"
     elif name != DOCKER_NETWORK:
-        command = f"docker network create --driver {DRIVER} --ipam-driver {NO_IPAM} {shlex.quote(name)}"
+        command = f"docker network create --driver {NAMED_DRIVER} --ipam-driver {NO_IPAM} {shlex.quote(name)}"
         yield f"network {key} is external; create it on each host: {command}"
         if pinned:
-            yield f"network {key}: {_fixed_addresses(pinned)}, which the driver {DRIVER} refuses"
+            yield f"network {key}: {_fixed_addresses(pinned)}, which the driver {NAMED_DRIVER} refuses"
 
 
 def _mode_notes(name: str, service: Fields) -> Iterator[str]:
