@@ -42,6 +42,8 @@ class Change(NamedTuple):
 def parse_change(args: Sequence[str], directory: str) -> Change:
     """Parse the arguments of `weave set`, whose paths are relative to `directory`. Raises: Failure."""
     arguments = LaunchArguments.parse(args, (*value_options(), UNSET))
+    if "" in arguments.values(UNSET):
+        raise Failure(f"weave set: {UNSET} requires the name of an option, as in {UNSET} mtu")
     unset = [name_of(name) for names in arguments.values(UNSET) for name in names.split(",")]
     options, known = arguments.without(UNSET).options, known_options()
     for name in (*(option.name for option in options), *unset):

@@ -53,7 +53,7 @@ def test_the_equivalent_variable_and_outdated_detections_are_dropped() -> None:
         ("--resume", "always resumes"),
         ("--node=a", "manifest"),
         ("--unset mut", r"did you mean --mtu\?"),
-        ("--unset", "there is no option"),
+        ("--unset", "requires the name of an option"),
         ("--mtu 1200 --unset mtu", "both set and unset"),
         ("--no-restart", "weave stop && weave launch --resume --no-dns --no-restart --mtu=1300$"),
         ("--data-dir /other", "copy the contents of /var/lib/weave"),
