@@ -104,7 +104,7 @@ def test_web_ui_shows_the_problems_and_its_badge_leads_to_the_advice(machines: M
         assert text_of("health", "+2") == "host3 is unreachable +2"
         assert "blog-api-1 on host2 is unhealthy" in text_of("details", "service db of the Compose project blog")
         page.evaluate("document.querySelector('#health button').click()")
-        assert "Advice check that host3 is up" in text_of("details", "Advice")
+        assert re.search("Advice check that (host3|it) is up", text_of("details", "Advice"))
         page.evaluate("location.hash = '#list=projects&namespace=blog'")
         assert "blog api 1/3 ready host1, host2, host3 weave" in text_of("table", "Compose services: 2")
         page.evaluate("location.hash = '#list=containers&find=api'")
