@@ -21,8 +21,8 @@ SHOP, COLLIDING, PROXY = NETWORKS
 class Network(SimulatedNetwork):
     """Three hosts, of which c owns the end of the range."""
 
-    def __init__(self, universe: str = "10.32.0.0/12") -> None:
-        super().__init__(THREE, universe=universe, kernels=True)
+    def __init__(self, universe: str = "10.32.0.0/12", **fields: object) -> None:
+        super().__init__(THREE, universe=universe, kernels=True, **fields)
         self._numbers = itertools.count()
         self.wait(5_000)
 
@@ -99,6 +99,22 @@ def test_the_slots_of_a_removed_host_can_be_leased_again() -> None:
     network.wait(20_000)
     network.start(A, PROXY)
     assert [address % 1024 for address in network.addresses(PROXY)] == [used[0] % 1024]
+
+
+def test_a_removed_host_that_returns_no_longer_uses_its_slot() -> None:
+    network = Network(allow=("false-death",))
+    network.start(C, SHOP)
+    (old,) = network.addresses(SHOP)
+    network.perform(Split((C,)))
+    network.wait(70_000)
+    network.perform(RemovePeers(A, (C,), force=False))
+    network.wait(20_000)
+    network.start(A, PROXY)
+    network.perform(Heal())
+    network.wait(60_000)
+    network.start(C, SHOP)
+    (new,) = set(network.addresses(SHOP)) - {old}
+    assert new // SLOT_SIZE != old // SLOT_SIZE
 
 
 def test_a_host_keeps_its_slot_through_a_reboot_alone() -> None:

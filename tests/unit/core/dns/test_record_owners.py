@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from core.context import Context
 from core.dns.record_owners import RecordOwners
+from core.dns.records import network_key
 from core.facts.keys import container_key, inventory_key
 from core.facts.removed_peers import retire
 from core.facts.types import InventoryRecord, put
@@ -26,9 +27,9 @@ def reserving(*names: str) -> tuple[Context, RecordOwners]:
     return context, owners
 
 
-def test_invalid_names_and_names_outside_the_domain_are_not_reserved() -> None:
+def test_invalid_names_are_not_reserved_and_those_outside_the_domain_only_on_a_network() -> None:
     _, owners = reserving("Web.weave.local.", "example.com.", "-.weave.local.")
-    assert owners.refresh({}) == [WEB]
+    assert owners.refresh({}) == [WEB, network_key("example.com.")]
     assert owners.projects_reserving(WEB) == ("shop",)
 
 
