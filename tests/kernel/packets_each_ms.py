@@ -29,8 +29,9 @@ IP_HEADER_SIZE = 20
 class Pings:
     """A stream of pings that runs from `begin` until `end`."""
 
-    def __init__(self, namespace: str, target: str) -> None:
+    def __init__(self, namespace: str, target: str, interval_s: float = INTERVAL_S) -> None:
         self._target = target
+        self._interval_s = interval_s
         self._socket = run_in(namespace, lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP))
         self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
         self._socket.setblocking(False)
@@ -60,10 +61,10 @@ class Pings:
     @property
     def lost_s(self) -> float:
         """The length of the outage in seconds, if all lost packets were consecutive."""
-        return self.lost * INTERVAL_S
+        return self.lost * self._interval_s
 
     def _run(self) -> None:
-        while not self._stopped.wait(INTERVAL_S):
+        while not self._stopped.wait(self._interval_s):
             self.unanswered.add(self.sent)
             # A packet that cannot be sent from the container counts as lost too.
             with contextlib.suppress(OSError):

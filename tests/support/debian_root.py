@@ -6,6 +6,7 @@ Nothing is installed: `apt-get` uses private lists and an empty status file, and
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from pathlib import Path
 
@@ -48,6 +49,19 @@ def why_none() -> str:
 def kernel(suite: str) -> Path:
     """Return a directory with the User-Mode Linux of a suite. Raises: UnavailableError."""
     return _unpacked(suite, "kernel", ("user-mode-linux",), with_dependencies=False)
+
+
+def cloud_kernel(suite: str) -> Path:
+    """Return a directory with the current kernel of a suite for virtual machines. Raises: UnavailableError."""
+    meta = _unpacked(suite, "cloud-meta", ("linux-image-cloud-amd64",), with_dependencies=False)
+    package = re.findall(r"linux-image-\d\S+", (meta / INSTALLED).read_text())[0]
+    return _unpacked(suite, "cloud-image", (package,), with_dependencies=False)
+
+
+def guest_tools() -> Path:
+    """Return a directory with the programs that a guest in QEMU needs. Raises: UnavailableError."""
+    packages = ("busybox-static", "ethtool", "kmod", "wireguard-tools")
+    return _unpacked("bookworm", "guest-tools", packages, with_dependencies=False)
 
 
 def root(suite: str, packages: tuple[str, ...]) -> Path:

@@ -5,7 +5,7 @@ also run the tests in QEMU with a distribution's kernel, occasionally and after 
 datapath/firewall/overlay_firewall.py. That takes minutes. Run `apt-get install qemu-system-x86` and
 `apt-get download linux-image-6.12…-cloud-amd64`, unpack the kernel with `dpkg -x`, and pass its directory:
 
-    WEAVE_VM_KERNEL=/tmp/kernel pytest tests/kernel -k "test_esp.py or ipvs.py or neighbour_table.py"
+    WEAVE_VM_KERNEL=/tmp/kernel pytest tests/kernel -k "test_esp or ipvs.py or neighbour_table.py"
 """
 
 from __future__ import annotations
@@ -17,8 +17,12 @@ import subprocess
 import sys
 import time
 import warnings
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
+
+from tests.support import guest_boot
+from tests.support.timeouts import EMULATION_TIMEOUT_S
 
 HERE = Path(__file__).parent
 LINUX, UML_MODULES = "usr/bin/linux.uml", "usr/lib/uml/modules"
@@ -33,11 +37,27 @@ BEGAN = "began"
 """The file that the guest creates just before it starts the script."""
 POLL_INTERVAL_S = 0.2
 KERNEL = os.environ.get("WEAVE_VM_KERNEL", "")
-"""The directory of an unpacked Debian kernel with virtiofs built in (6.12 or later, cloud flavour), for QEMU."""
+"""The directory of an unpacked Debian kernel (cloud flavour), for QEMU."""
 QEMU, VIRTIOFSD = "qemu-system-x86_64", "/usr/lib/qemu/virtiofsd"
 MEMORY = "1G"
 FILES = "files"
 """The virtiofsd socket through which QEMU accesses this machine's files."""
+WITH_AES = "max,-erms,-fsrm,-la57,-vaes,-mpx,-pku,-pks,-smap"
+"""A CPU with AES-NI and AVX2. With ERMS, the kernel would copy with `rep movsb`, which counts once for each byte."""
+WITHOUT_AES = "qemu64"
+COUNTING_ARGS = "mitigations=off nokaslr norandmaps tsc=reliable cryptomgr.notests nowatchdog"
+"""Kernel parameters that make instruction counts repeatable, and shorten the boot."""
+
+
+@dataclass(frozen=True, slots=True)
+class Qemu:
+    """A guest in QEMU."""
+
+    kernel: Path
+    """The directory of an unpacked Debian kernel."""
+    cpu: str = "max"
+    counts_instructions: bool = False
+    """The guest has one CPU, and its clock advances one nanosecond per instruction, whatever the machine's load."""
 
 
 class GuestError(Exception):
@@ -48,19 +68,25 @@ def why_no_guest() -> str:
     """Return why a guest cannot run on this machine, or "" if it can."""
     if os.geteuid() != 0:
         return "the guest's files are this machine's, and writing them needs root"
-    if KERNEL and (shutil.which(QEMU) is None or not Path(VIRTIOFSD).exists()):
+    if KERNEL and not has_qemu():
         return "qemu-system-x86 is not installed, and WEAVE_VM_KERNEL asks for it"
     if not KERNEL and not (INSTALLED / LINUX).exists():
         return "user-mode-linux is not installed (Debian, x86-64 only): NOTHING OF ESP IS TESTED"
     return ""
 
 
-def run(script: Path, out: Path, *, linux: Path = INSTALLED) -> str:
+def has_qemu() -> bool:
+    return shutil.which(QEMU) is not None and Path(VIRTIOFSD).exists()
+
+
+def run(script: Path, out: Path, *, linux: Path | Qemu = INSTALLED) -> str:
     """Boot a guest, run `script` with the directory `out` as its argument, and return its output.
 
     A boot that fails before the script starts is not the script's fault, so it is retried with a warning. `linux` is
-    the root of the `user-mode-linux` package. Raises: GuestError.
+    the root of the `user-mode-linux` package, or a guest in QEMU. Raises: GuestError, UnavailableError.
     """
+    if KERNEL and linux == INSTALLED:
+        linux = Qemu(Path(KERNEL))
     for boot in range(1, BOOTS_MAX + 1):
         for name in (BEGAN, "status", "log", FILES):
             (out / name).unlink(missing_ok=True)
@@ -73,7 +99,7 @@ def run(script: Path, out: Path, *, linux: Path = INSTALLED) -> str:
     raise AssertionError("the last boot returns or raises")
 
 
-def _run_once(script: Path, out: Path, linux: Path) -> str:
+def _run_once(script: Path, out: Path, linux: Path | Qemu) -> str:
     params = {
         "loglevel": "3",
         "init": str(HERE / "guest_init.sh"),
@@ -84,8 +110,8 @@ def _run_once(script: Path, out: Path, linux: Path) -> str:
     }
     try:
         with (out / "console").open("w") as console:
-            if KERNEL and linux == INSTALLED:
-                _run_qemu(params, out, console)
+            if isinstance(linux, Qemu):
+                _run_qemu(params, out, console, linux)
             else:
                 _run_uml(params, out, console, linux)
     except GuestError as error:
@@ -105,13 +131,13 @@ def _run_uml(params: dict[str, str], out: Path, console: TextIO, linux: Path) ->
     _wait(_start(command, console), out)
 
 
-def _run_qemu(params: dict[str, str], out: Path, console: TextIO) -> None:
-    image = next(Path(KERNEL, "boot").glob("vmlinuz-*"))
-    # Since Debian 13, the modules are under `usr`.
-    modules = next(path for directory in ("lib", "usr/lib") for path in Path(KERNEL, directory).glob("modules/*"))
+def _run_qemu(params: dict[str, str], out: Path, console: TextIO, qemu: Qemu) -> None:
+    boot = guest_boot.prepare(qemu.kernel, out / "boot")
     files = out / FILES
-    root = {"root": "root", "rootfstype": "virtiofs", "console": "ttyS0", "panic": "-1"}
-    line = " ".join(("rw", *_kernel_args(root | {"weave_modules": str(modules)} | params)))
+    own = {"console": "ttyS0", "panic": "-1", "weave_modules": str(boot.modules), "weave_tools": str(boot.tools)}
+    line = " ".join((*_kernel_args(own | params), *[COUNTING_ARGS] * qemu.counts_instructions))
+    counting = ("-accel", "tcg,tb-size=1024", "-icount", "shift=0", "-smp", "1")
+    cpus = counting if qemu.counts_instructions else ("-accel", "tcg,thread=multi", "-smp", "2")
     # Use chroot rather than the namespace sandbox, because pivot_root does not work in every environment.
     options = ("-o", "source=/", "-o", "cache=always", "-o", "sandbox=chroot")
     virtiofsd = _start((VIRTIOFSD, f"--socket-path={files}", *options), console)
@@ -119,14 +145,15 @@ def _run_qemu(params: dict[str, str], out: Path, console: TextIO) -> None:
         time.sleep(0.05)
     # fmt: off
     command = (
-        QEMU, "-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "2", "-m", MEMORY, "-nodefaults", "-no-reboot",
-        "-display", "none", "-serial", "stdio", "-kernel", str(image), "-append", line,
+        QEMU, *cpus, "-cpu", qemu.cpu, "-m", MEMORY, "-nodefaults", "-no-reboot",
+        "-display", "none", "-serial", "stdio", "-append", line,
+        "-kernel", str(boot.image), "-initrd", str(boot.initramfs),
         "-object", f"memory-backend-memfd,id=memory,size={MEMORY},share=on", "-numa", "node,memdev=memory",
         "-chardev", f"socket,id=files,path={files}", "-device", "vhost-user-fs-pci,chardev=files,tag=root",
     )
     # fmt: on
     try:
-        _wait(_start(command, console), out)
+        _wait(_start(command, console), out, is_slow=qemu.counts_instructions)
     finally:
         _kill(virtiofsd)
 
@@ -135,7 +162,7 @@ def _start(command: tuple[str, ...], console: TextIO) -> subprocess.Popen[bytes]
     return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True)
 
 
-def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
+def _wait(guest: subprocess.Popen[bytes], out: Path, *, is_slow: bool = False) -> None:
     """Wait for the guest to exit, and kill it if it stops printing. Raises: GuestError."""
     printed, since = -1, time.monotonic()
     while guest.poll() is None:
@@ -143,6 +170,7 @@ def _wait(guest: subprocess.Popen[bytes], out: Path) -> None:
         if now != printed:
             printed, since = now, time.monotonic()
         silence_max_s = SILENCE_MAX_S if (out / BEGAN).exists() else BOOT_SILENCE_MAX_S
+        silence_max_s = int(EMULATION_TIMEOUT_S) if is_slow else silence_max_s
         if time.monotonic() - since > silence_max_s:
             _kill(guest)
             raise GuestError(f"the guest has printed nothing for {silence_max_s} s, and was ended")
