@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import select
 import socket
 import sys
@@ -17,11 +18,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer, Verb
+from core.kernel.objects import EspAssociation, EspCipher, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer, Verb
 from core.kernel.plan import plan
 from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
 from datapath.firewall.nftables_cache import NftablesCache
+from datapath.ipsec.error_counters import esp_errors
 from tests.kernel.datapath_world import PORT, Host, ipv6_underlay, pair
 from tests.kernel.ipsec.wire import SO_RCVBUFFORCE, Frame, Sniffer, inject
 
@@ -38,6 +40,7 @@ REKEY_TIMEOUT_S = 20
 ARRIVAL_TIMEOUT_S = 3.0
 PACE_S = 0.01
 IN_FLIGHT_S = 0.15
+OVERTAKING = 4_000
 
 
 class FirewallStub:
@@ -145,7 +148,10 @@ class World:
 
 
 def association(address: str, *, inbound: bool, epoch: int, from_dialler: bool) -> EspAssociation:
-    return EspAssociation(address, inbound, spi_of(epoch, from_dialler), PORT, SESSION, epoch, from_dialler)
+    """Return the association of an epoch. Every rotation also changes the cipher."""
+    cipher = EspCipher.CHACHA20_POLY1305 if epoch % 2 else EspCipher.AES_GCM
+    spi = spi_of(epoch, from_dialler)
+    return EspAssociation(address, inbound, spi, PORT, SESSION, epoch, from_dialler, cipher=cipher)
 
 
 def spi_of(epoch: int, from_dialler: bool) -> int:
@@ -196,8 +202,7 @@ def rotate_at_byte_limit(world: World, epoch: int) -> list[str]:
 
 
 def counters(host: Host) -> dict[str, int]:
-    lines = host.sh("cat", "/proc/net/xfrm_stat").stdout.splitlines()
-    return {name: int(value) for name, value in (line.split() for line in lines)}
+    return host.run(esp_errors)
 
 
 def increased_counters(host: Host, before: dict[str, int]) -> list[str]:
@@ -264,6 +269,22 @@ def observe_encrypted(world: World, results: dict[str, Any], plain: Frame) -> No
     results["sealed"]["mbit_per_s"] = world.throughput()
 
 
+def observe_reordering(world: World, results: dict[str, Any]) -> None:
+    """Deliver a packet after `OVERTAKING` later ones. Until then, it is sent to another MAC address, and ignored."""
+    neighbour = ("ip", "neighbour", "replace", world.address_b, "dev", "to2")
+    world.a.sh(*neighbour, "lladdr", "02:00:00:00:00:99")
+    sniffer = Sniffer(world.a, "to2")
+    world.send_sock.sendto(MARKER, TARGET)
+    held = [frame.data for frame in sniffer.stop().frames if frame.is_esp and frame.source == world.address_a]
+    for _ in range(OVERTAKING):
+        world.send_sock.sendto(b"", TARGET)
+    mac = json.loads(world.b.sh("ip", "-json", "link", "show", "to1").stdout)[0]["address"]
+    world.a.sh(*neighbour, "lladdr", mac)
+    overtook = world.arrives(b"later")
+    late = (bytes.fromhex(mac.replace(":", "")) + frame[6:] for frame in held)
+    results["reordered"] = {"overtook": overtook, "arrives": world.arrives_injected(*late)}
+
+
 def observe_rotation(world: World, results: dict[str, Any]) -> None:
     sniffer = Sniffer(world.a, "to2")
     stopped = threading.Event()
@@ -285,9 +306,10 @@ def observe_rotation(world: World, results: dict[str, Any]) -> None:
     threads = [threading.Thread(target=load), threading.Thread(target=receive)]
     for thread in threads:
         thread.start()
-    operations = []
+    operations, algorithms = [], []
     for epoch in range(ROTATIONS):
         operations += rotate_at_byte_limit(world, epoch)
+        algorithms.append(re.findall(r"aead (\w+)", world.a.sh("ip", "xfrm", "state").stdout))
         log(f"epoch {epoch + 1}, {sent} datagrams")
     stopped.set()
     for thread in threads:
@@ -297,6 +319,7 @@ def observe_rotation(world: World, results: dict[str, Any]) -> None:
     results["rotation"] = {
         "failed": [line for line in operations if not line.endswith("Done")],
         "removals_of_seals": [line for line in operations if line.startswith("remove seal")],
+        "algorithms": algorithms,
         "sent": sent,
         "lost": sent - len(set(datagrams)),
         "plain": sniffer.plain,
@@ -387,6 +410,7 @@ def main() -> None:
         FirewallStub()
     results: dict[str, Any] = {
         "why_no_esp": kernel_features.why_no_esp(),
+        "has_chacha20": kernel_features.has_esp_chacha20(),
         "has_guard": has_firewall,
         "kernel": os.uname().release,
     }
@@ -396,6 +420,7 @@ def main() -> None:
     steps = {
         "closed": lambda: observe_without_associations(world, results, plain),
         "sealed": lambda: observe_encrypted(world, results, plain),
+        "reordered": lambda: observe_reordering(world, results),
         "rotation": lambda: observe_rotation(world, results),
         "damage": lambda: observe_flushes(world, results, plain) if has_firewall else None,
         "restart": lambda: observe_restart(world, results),
@@ -415,4 +440,5 @@ def log(line: str) -> None:
     print(f"{time.monotonic():.0f} s: {line}", flush=True)
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -82,6 +82,15 @@ def test_plaintext_replayed_and_forged_packets_are_dropped_and_counted(
     assert outcome["counted"] == [counter] or (attack == "plain" and results["has_guard"] and outcome["counted"] == [])
 
 
+def test_packet_that_thousands_of_others_have_overtaken_is_accepted(results: Results) -> None:
+    assert results["reordered"] == {"overtook": True, "arrives": True}
+
+
+def test_rotations_alternate_between_both_ciphers_in_the_kernel(results: Results) -> None:
+    assert results["has_chacha20"]
+    assert results["rotation"]["algorithms"][:2] == [["rfc7539esp"] * 2, ["rfc4106"] * 2]
+
+
 def test_keys_rotate_by_volume_under_load_without_loss_or_plaintext(results: Results) -> None:
     rotation = results["rotation"]
     assert rotation["failed"] == []
