@@ -1,0 +1,71 @@
+"""Compares the cost of weavenet's encryption with that of WireGuard and of Docker's overlay, in instructions.
+
+    python -m tests.machines.encryption_benchmark [GUEST ...]
+
+It needs root and `./setup.sh .venv machines`, but no KVM. Each guest takes some minutes, and runs
+`bench/instruction_counts.py`. The logs and results stay in `bench/results/GUEST/`.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+
+from bench.networks import compile_c
+from tests.support import debian_root, guest
+from tests.support.download_cache import UnavailableError
+
+BENCH = Path(__file__).parents[2] / "bench"
+GUESTS = {
+    "debian13": ("trixie", guest.WITH_AES),
+    "debian13-no-aes": ("trixie", guest.WITHOUT_AES),
+    "debian12": ("bookworm", guest.WITH_AES),
+    "debian12-no-aes": ("bookworm", guest.WITHOUT_AES),
+}
+"""The suite whose kernel a guest runs, and its CPU."""
+BASELINE = "weavenet, ESP"
+COLUMNS = {"tcp": "TCP byte", "udp": "64-byte datagram", "pingpong": "round trip"}
+Counts = dict[str, dict[str, float]]
+
+
+def main(names: list[str]) -> int:
+    """Measure in each guest and print its table. Return the exit status."""
+    if any(name not in GUESTS for name in names):
+        print(f"usage: python -m {__spec__.name} [{' | '.join(GUESTS)}] ...", file=sys.stderr)
+        return 2
+    if why := debian_root.why_none() or ("" if guest.has_qemu() else "run './setup.sh .venv machines' to install QEMU"):
+        print(f"cannot boot a guest: {why}", file=sys.stderr)
+        return 1
+    for name in names or GUESTS:
+        try:
+            print(table(measure(name)), flush=True)
+        except (guest.GuestError, UnavailableError) as error:
+            print(f"{name}: {error}", file=sys.stderr)
+            return 1
+    return 0
+
+
+def measure(name: str) -> Counts:
+    """Boot a guest, and return its counts by network and kind of traffic. Raises: GuestError, UnavailableError."""
+    suite, cpu = GUESTS[name]
+    kernel, out = debian_root.cloud_kernel(suite), BENCH / "results" / name
+    out.mkdir(parents=True, exist_ok=True)
+    print(f"\n{name}: {next(kernel.glob('boot/vmlinuz-*')).name}; progress is in {out / 'log'}", flush=True)
+    compile_c("busy_time", out)
+    guest.run(BENCH / "instruction_counts.py", out, linux=guest.Qemu(kernel, cpu, counts_instructions=True))
+    counts: Counts = json.loads((out / "counts.json").read_text())
+    return counts
+
+
+def table(counts: Counts) -> str:
+    """Return the counts, each with its ratio to that of weavenet's ESP."""
+    lines = [f"{'Instructions per':<32}" + "".join(f"{title:>20}" for title in COLUMNS.values())]
+    for name, row in counts.items():
+        cells = (f"{row[kind]:,.1f} ({row[kind] / counts[BASELINE][kind]:.2f})" for kind in COLUMNS)
+        lines.append(f"{name:<32}" + "".join(f"{cell:>20}" for cell in cells))
+    return "\n".join(lines)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
