@@ -26,8 +26,8 @@ def esp_offload_findings() -> Iterator[Finding]:
             INFO,
             CHECK,
             f"{MODULE} is not loaded; it can reduce the CPU cost of encrypted TCP",
-            f"run 'modprobe {MODULE}'; it affects all IPsec on this host, so first read 'Tune kernel encryption' in "
-            "docs/how-to/encrypt.md",
+            f"run 'modprobe {MODULE}'; it affects all IPsec on this host and in its containers, so first read "
+            "'Tune kernel encryption' in docs/how-to/encrypt.md",
         )
 
 
