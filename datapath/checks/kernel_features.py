@@ -25,6 +25,12 @@ IPV6_FILE = "/proc/net/if_inet6"
 """Exists exactly when the kernel has IPv6 and it was not disabled at boot."""
 TRIAL_SPI = 0xFFFF_FEED
 """SPI of the trial association, which is between loopback addresses and is removed at once."""
+UID_MAP, IDENTITY_MAP = "/proc/self/uid_map", ["0", "0", "4294967295"]
+"""The mapping of user IDs, and its content in the initial user namespace. Source: user_namespaces(7)."""
+IN_USER_NAMESPACE = (
+    "this is an unprivileged container, such as an unprivileged LXC container, whose user namespace does not allow "
+    "loading eBPF programs: run weavenet on the host, in a virtual machine, or in a privileged container"
+)
 
 
 def missing_features() -> tuple[str, ...]:
@@ -33,6 +39,8 @@ def missing_features() -> tuple[str, ...]:
         return (reason,)
     if os.geteuid() != 0:
         return ("weave must run as root to create network devices and load eBPF programs",)
+    if _is_in_user_namespace():
+        return (IN_USER_NAMESPACE,)
     missing = []
     syscall.raise_memory_limit()
     try:
@@ -92,6 +100,15 @@ def why_no_esp() -> str:
     if not overlay_firewall.can_match_esp(TRIAL_PORT):
         return "nftables cannot match IPsec packets: load the module nft_xfrm (CONFIG_NFT_XFRM)"
     return ""
+
+
+def _is_in_user_namespace() -> bool:
+    try:
+        with open(UID_MAP, encoding="ascii") as file:
+            return file.read().split() != IDENTITY_MAP
+    except OSError:
+        # The kernel has no user namespaces.
+        return False
 
 
 def _try_association(source: str, destination: str, cipher: EspCipher = EspCipher.AES_GCM) -> None:
