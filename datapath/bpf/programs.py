@@ -208,7 +208,7 @@ class Programs:
 
     def set_hop(self, destination: ShortId, next_hop: Neighbour) -> None:
         """Set the next hop to a peer. From then on, frames from that neighbour are accepted."""
-        syscall.map_update(self._maps["neighbours"], self._key(next_hop.address), bytes(4))
+        self._add_neighbour(next_hop.address)
         syscall.map_update(self._maps["hops"], struct.pack("<I", destination), self._pack(next_hop))
         self._count_use(destination, next_hop.address)
 
@@ -222,7 +222,7 @@ class Programs:
         """Accept VXLAN from a neighbour that need not be a next hop, because it may start using a direct path earlier
         than this host or stop later. Pass None to stop accepting it."""
         if address is not None:
-            syscall.map_update(self._maps["neighbours"], self._key(address), bytes(4))
+            self._add_neighbour(address)
         self._count_use(peer, address)
 
     def take_active_destinations(self) -> tuple[int, ...]:
@@ -385,12 +385,18 @@ class Programs:
         inconsistent."""
         existing = tuple(self.neighbours())
         for destination, hop in tuple(self.hops()):
-            syscall.map_update(self._maps["neighbours"], self._key(hop.address), bytes(4))
+            self._add_neighbour(hop.address)
             self._count_use(destination, hop.address)
         for address in existing:
             if address not in self._use_counts:
                 syscall.map_delete(self._maps["neighbours"], self._key(address))
                 self._addresses.forget(address)
+
+    def _add_neighbour(self, address: str) -> None:
+        """Accept VXLAN from an address. An existing entry holds the local address that the programs have learned."""
+        key = self._key(address)
+        if syscall.map_lookup(self._maps["neighbours"], key, 4) is None:
+            syscall.map_update(self._maps["neighbours"], key, bytes(4))
 
     def _count_use(self, destination: ShortId | PeerName, address: str | None) -> None:
         """Record the next-hop address of a destination, or None if it has none. An address whose reference count drops

@@ -61,6 +61,8 @@ class DirectNeighbours:
     - This host has no IPsec policy, and no overlay firewall (the table that drops unencrypted VXLAN).
     - The neighbour has an IPv4 address, the route to it uses an Ethernet device, and no SNAT rule changes the source
       address.
+    - The route's source is the address that the neighbour sends its probes to. If that changes, the programs remove
+      the neighbour themselves.
 
     `datapath.driver` calls `refresh` when it dumps the kernel state, `record` for each next hop, and `add_pending`
     shortly afterwards. It calls `stop` before it creates the overlay firewall.
@@ -127,7 +129,7 @@ class DirectNeighbours:
             syscall.map_delete(self._maps["direct"], _key(address))
 
     def _known(self) -> tuple[str, ...]:
-        """Return the addresses in the map, which only this process changes."""
+        """Return the addresses in the map, which only this process adds to."""
         addresses: list[str] = []
         key: bytes | None = None
         for _ in range(NEIGHBOURS_MAX):
@@ -143,15 +145,17 @@ class DirectNeighbours:
             return None
         try:
             route = _kernel_route(address)
-            link = None if route is None else interfaces.find_by_index(route.index)
+            if route is None or not self._is_known_by(route.source, address):
+                return None
+            link = interfaces.find_by_index(route.index)
             is_ethernet = link is not None and len(link.mac) == ETHERNET_SIZE
-            return (
-                route
-                if route is not None and is_ethernet and _is_sent_from(route.source, address, self._port)
-                else None
-            )
+            return route if is_ethernet and _is_sent_from(route.source, address, self._port) else None
         except OPERATING_ERRORS:
             return None
+
+    def _is_known_by(self, source: str, address: str) -> bool:
+        """Return False if a neighbour's probes arrive at another address than `source`. Raises: OSError."""
+        return syscall.map_lookup(self._maps["neighbours"], _key(address), 4) in (None, bytes(4), _key(source))
 
     def _set(self, address: str, route: Route) -> None:
         """Write a neighbour's route to the map, and attach the receive program to the route's device.

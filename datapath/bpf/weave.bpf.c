@@ -32,9 +32,8 @@
 // bytes of their payload. Probes pass even before the hosts have short IDs.
 //
 // The maps identify neighbours by IPv4 address. For an IPv6 neighbour, the agent substitutes a number in 224.0.0.0/4,
-// which no host can have, and two maps translate it. A host may have many IPv6 addresses, of which a neighbour knows
-// one. The programs learn which from its probes, and send from that address. This also saves source address selection
-// for each packet.
+// which no host can have, and two maps translate it. A host may have many addresses, of which a neighbour knows one.
+// The programs learn which from its probes, and send from that address, whichever one the route prefers.
 //
 // See flows.h for the replies of DNAT connections, policy.h for network policy, and arp.h for directed ARP.
 //
@@ -88,7 +87,7 @@
 // other programs on this host. The mark stays when the packet is encapsulated, and only a network administrator can set it.
 #define OURS 0x10000000
 #define IP_DF 0x4000
-// Size of the tunnel key up to and including `local_ipv4`. Every kernel since 5.10 accepts it, although the struct has grown.
+// Size of the tunnel key without the local address. Every kernel since 5.10 accepts it, although the struct has grown.
 #define KEY_SIZE 28
 
 enum drop { DROP_NO_ID, DROP_NO_HOP, DROP_NO_TREE, DROP_PARENT, DROP_LOOP, DROP_TTL, DROP_LOCAL, DROP_KEY, DROP_TAGS, DROP_NO_TAP,
@@ -119,7 +118,8 @@ struct map { __u32 type; __u32 key_size; __u32 value_size; __u32 max_entries; __
 
 MAP(self, BPF_MAP_TYPE_ARRAY, __u32, struct self, 1, 0);
 MAP(hops, BPF_MAP_TYPE_HASH, __u32, struct neighbour, PEERS_MAX, BPF_F_NO_PREALLOC);
-// Addresses of neighbours, as keys. VXLAN from other addresses is dropped.
+// Addresses of neighbours, as keys. VXLAN from other addresses is dropped. The value is the IPv4 address of this host that
+// the neighbour knows; 0 if that is not known.
 MAP(neighbours, BPF_MAP_TYPE_HASH, __u32, __u32, PEERS_MAX, BPF_F_NO_PREALLOC);
 // The number of each IPv6 address, and the reverse.
 MAP(ipv6_numbers, BPF_MAP_TYPE_HASH, struct address, __u32, PEERS_MAX, BPF_F_NO_PREALLOC);
@@ -439,10 +439,14 @@ static __always_inline int set_key_with(struct __sk_buff *skb, __u64 flags, __u3
 		__builtin_memcpy(key.local_ipv6, &ends->local, sizeof(ends->local));
 		// Receivers drop UDP by IPv6 without a checksum.
 		flags = (flags & ~BPF_F_ZERO_CSUM_TX) | BPF_F_TUNINFO_IPV6;
-		if (bpf_skb_set_tunnel_key(skb, &key, sizeof(key), flags) == 0)
-			return 0;
-		// Kernels before 5.19 choose the local address themselves.
+	} else {
+		__u32 *local = bpf_map_lookup_elem(&neighbours, &ip);
+		if (local)
+			key.local_ipv4 = *local;
 	}
+	if (bpf_skb_set_tunnel_key(skb, &key, sizeof(key), flags) == 0)
+		return 0;
+	// Kernels before 5.19 choose the local address themselves.
 	return bpf_skb_set_tunnel_key(skb, &key, KEY_SIZE, flags);
 }
 
@@ -765,6 +769,20 @@ SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 	return TC_ACT_SHOT;
 }
 
+// Record the IPv4 address to which a neighbour has sent a probe. Kernels before 5.19 do not report it.
+static __always_inline void learn_local_ipv4(struct __sk_buff *skb, __u32 ip)
+{
+	struct bpf_tunnel_key key = {};
+	__u32 *local = bpf_map_lookup_elem(&neighbours, &ip);
+	if (!local || bpf_skb_get_tunnel_key(skb, &key, sizeof(key), 0) < 0)
+		return;
+	*local = key.local_ipv4;
+	// Otherwise probes would succeed, while the neighbour dropped all packets that bypass the VXLAN device.
+	struct direct *way = bpf_map_lookup_elem(&direct, &ip);
+	if (way && way->local != bpf_htonl(key.local_ipv4))
+		bpf_map_delete_elem(&direct, &ip);
+}
+
 // Pass a probe to the sleeve, with the address that it came from.
 static __always_inline int take_probe(struct __sk_buff *skb, struct self *me, const struct bpf_tunnel_key *key, int is_ipv6)
 {
@@ -775,6 +793,8 @@ static __always_inline int take_probe(struct __sk_buff *skb, struct self *me, co
 	struct ends *ends = number ? bpf_map_lookup_elem(&ipv6_addresses, number) : 0;
 	if (ends)
 		__builtin_memcpy(&ends->local, key->local_ipv6, sizeof(ends->local));
+	if (!is_ipv6)
+		learn_local_ipv4(skb, key->remote_ipv4);
 	if (!me->tap || (is_ipv6 ? bpf_skb_store_bytes(skb, ETH_HLEN, key->remote_ipv6, sizeof(key->remote_ipv6), 0)
 				 : bpf_skb_store_bytes(skb, ETH_ALEN, &sender, sizeof(sender), 0)) < 0)
 		return drop(DROP_NO_TAP);
@@ -834,12 +854,10 @@ SEC("tc/tap_in") int tap_in(struct __sk_buff *skb)
 		return send_by_vxlan(skb, me);
 	}
 	if (!skb->vlan_present && skb->protocol == bpf_htons(ETH_P_PROBE)) {
-		struct bpf_tunnel_key key = { .tunnel_ttl = TTL };
 		__be32 ip;
 		if (bpf_skb_load_bytes(skb, 2, &ip, sizeof(ip)) < 0)
 			return drop(DROP_TAGS);
-		key.remote_ipv4 = bpf_ntohl(ip);
-		if (bpf_skb_set_tunnel_key(skb, &key, KEY_SIZE, BPF_F_ZERO_CSUM_TX | BPF_F_DONT_FRAGMENT) < 0)
+		if (set_key_with(skb, BPF_F_ZERO_CSUM_TX | BPF_F_DONT_FRAGMENT, 0, bpf_ntohl(ip), TTL) < 0)
 			return drop(DROP_KEY);
 		return send_by_vxlan(skb, me);
 	}
