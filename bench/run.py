@@ -41,6 +41,7 @@ from bench.figures import (
 )
 from bench.kernel_encryption import kernel_encryption
 from bench.multicast import multicast_figures
+from bench.named_networks import named_networks_figures
 from bench.names import names_figures
 from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
@@ -89,6 +90,8 @@ def main() -> int:
     agent.update(names_figures())
     print("DNS relay", flush=True)
     agent.update(docker_dns_figures())
+    print("Named networks", flush=True)
+    agent.update(named_networks_figures())
     print("Discovery socket", flush=True)
     agent.update(discovery_figures())
     print("Multicast", flush=True)

@@ -12,6 +12,7 @@ from bench.cni import cni_lines
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
 from bench.multicast import multicast_lines
+from bench.named_networks import named_networks_line
 from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
 from bench.page import page_line
@@ -65,6 +66,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *cni_lines(agent),
         *names_lines(agent),
         *docker_dns_lines(agent),
+        named_networks_line(agent),
         discovery_line(agent),
         *multicast_lines(agent),
         *policies_lines(agent),

@@ -1,0 +1,109 @@
+"""Benchmarks the driver `weavenet` against the Docker network `weave`, on two linked hosts.
+
+    python -m bench.named_networks
+
+It compares TCP throughput between the hosts and the time to start a container, and measures how the agent's CPU time
+per start depends on the number of networks.
+"""
+
+from __future__ import annotations
+
+import statistics
+import sys
+import time
+from pathlib import Path
+
+from bench.docker_dns import Host, docker_host
+from bench.figures import tcp_figures
+from bench.networks import Network, sh
+from bench.peers import IMAGE
+
+WEAVE = str(Path(sys.executable).with_name("weave"))
+ADDRESSES = ("198.18.9.1", "198.18.9.2")
+STARTS, STREAMS = 30, 5
+FEW, MANY = 10, 100
+NAMED, FLAT = "network0", "weave"
+
+
+def named_networks_figures() -> dict[str, float]:
+    """Return the ratios of the driver to `weave`, and the agent's CPU milliseconds per start."""
+    with docker_host() as one, docker_host() as two:
+        sh(*f"ip link add eth0 netns {one.pid} type veth peer name eth0 netns {two.pid}".split())
+        for index, host in enumerate((one, two)):
+            host.run("sh", "-ec", f"ip addr add {ADDRESSES[index]}/30 dev eth0; ip link set eth0 up").check_returncode()
+            name = f"--name=7e:00:00:00:00:0{index + 1}"
+            host.run(WEAVE, "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index]).check_returncode()
+            _create_network(host, NAMED)
+        named, flat = _path(one, two, NAMED), _path(one, two, FLAT)
+        tcp = [tcp_figures(named)["tcp"] / tcp_figures(flat)["tcp"] for _ in range(STREAMS)]
+        starts = [_time_start(one, NAMED) / _time_start(one, FLAT) for _ in range(STARTS)]
+        figures = {"named_tcp_ratio": statistics.median(tcp), "named_start_ratio": statistics.median(starts)}
+        for first, count in ((1, FEW), (FEW, MANY)):
+            for number in range(first, count):
+                _create_network(one, f"network{number}", is_internal=True)
+                _start(one, f"network{number}")
+            figures[f"named_cpu_ms_{count}"] = _cpu_ms_per_start(one)
+        for host in (one, two):
+            host.run("sh", "-c", "docker rm -f $(docker ps -q)").check_returncode()
+        return figures
+
+
+def named_networks_line(figures: dict[str, float]) -> str:
+    """Format the results."""
+    return (
+        f"driver weavenet, relative to the network weave: TCP {figures['named_tcp_ratio']:.2f}× (target ≥ 0.9), "
+        f"container start {figures['named_start_ratio']:.2f}× (target ≤ 1.1); agent's CPU time per start and exit: "
+        + ", ".join(f"{figures[f'named_cpu_ms_{count}']:.0f} ms with {count} networks" for count in (FEW, MANY))
+    )
+
+
+def _create_network(host: Host, name: str, *, is_internal: bool = False) -> None:
+    body = {"Name": name, "Driver": "weavenet", "IPAM": {"Driver": "null"}, "Internal": is_internal}
+    host.docker("POST", "/networks/create", body)
+
+
+def _create(host: Host, network: str) -> str:
+    """Create an idle container; return its path in the API."""
+    body = {"Image": IMAGE, "Cmd": ["/busybox", "sleep", "100000"], "HostConfig": {"NetworkMode": network}}
+    return f"/containers/{host.docker('POST', '/containers/create', body)['Id']}"
+
+
+def _start(host: Host, network: str) -> tuple[str, str]:
+    """Start a container; return the path of its network namespace, and its address."""
+    container = _create(host, network)
+    host.docker("POST", f"{container}/start")
+    settings = host.docker("GET", f"{container}/json")["NetworkSettings"]
+    netns = f"/proc/{host.pid}/root{settings['SandboxKey'].removeprefix('/var')}"
+    return netns, settings["Networks"][network]["IPAddress"]
+
+
+def _path(one: Host, two: Host, network: str) -> Network:
+    return Network(network, _start(one, network)[0], *_start(two, network), cables=())
+
+
+def _time_start(host: Host, network: str) -> float:
+    container = _create(host, network)
+    begin_s = time.perf_counter()
+    host.docker("POST", f"{container}/start")
+    span_s = time.perf_counter() - begin_s
+    host.docker("DELETE", f"{container}?force=1")
+    return span_s
+
+
+def _cpu_ms_per_start(host: Host) -> float:
+    root = Path(f"/proc/{host.pid}/root")
+    threads = root / "proc" / (root / "run/weave/weave.pid").read_text().split()[0] / "task"
+
+    def used_ns() -> int:
+        return sum(int((thread / "schedstat").read_text().split()[0]) for thread in threads.iterdir())
+
+    spans_ms = []
+    for _ in range(STARTS):
+        before_ns = used_ns()
+        _time_start(host, NAMED)
+        spans_ms.append((used_ns() - before_ns) / 1e6)
+    return statistics.median(spans_ms)
+
+
+if __name__ == "__main__":
+    print(named_networks_line(named_networks_figures()))
