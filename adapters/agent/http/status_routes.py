@@ -14,11 +14,12 @@ from adapters.agent.http import report_excerpts, status_text
 from adapters.agent.http.go_template import TemplateError, render
 from adapters.agent.http.history_text import ps_text
 from adapters.agent.http.report import OPTIONAL, holders_text, report
-from adapters.agent.http.request_scheduling import BackgroundWork, Busy, Shared
+from adapters.agent.http.request_scheduling import BackgroundWork, Busy, Shared, Snapshot
 from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
+from core.health.diagnostic import ReportedProblem
 from core.views.problem_list import list_notices, list_problems
 from core.views.status import Status
 
@@ -146,8 +147,8 @@ class StatusRoutes(AgentPart):
         return Metrics()
 
     async def _show_metrics(self, _request: web.Request) -> web.Response:
-        status = (await self._status.snapshot()).status
-        body = self._metrics.text(status, self._status.problems(status), await self._kernel.counters())
+        snapshot = await self._status.snapshot()
+        body = self._metrics.text(snapshot.status, await self._problems(snapshot), await self._kernel.counters())
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4"})
 
     async def _show_attachments(self, _request: web.Request) -> web.Response:
@@ -164,7 +165,7 @@ class StatusRoutes(AgentPart):
         """
         snapshot = await self._status.snapshot()
         if request.query.get("kind") == "true":
-            return web.json_response(text=await snapshot.text("problems", self._problems_json))
+            return web.json_response([asdict(problem) for problem in await self._problems(snapshot)])
         omitted = ("kind", "subject", *(() if request.query.get("code") == "true" else ("code",)))
 
         def as_json(status: Status) -> str:
@@ -173,8 +174,13 @@ class StatusRoutes(AgentPart):
 
         return web.json_response(text=await snapshot.text(f"troubles/{omitted}", as_json))
 
-    def _problems_json(self, status: Status) -> str:
-        return json.dumps([asdict(problem) for problem in self._status.problems(status)])
+    async def _problems(self, snapshot: Snapshot) -> list[ReportedProblem]:
+        """Return the problems, which all requests that share a snapshot compute only once."""
+
+        async def compute() -> list[ReportedProblem]:
+            return self._status.problems(snapshot.status)
+
+        return await snapshot.once("problems", compute)
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
         return web.json_response(text=await self._hosts.get())
