@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from adapters.command.host_list import LOCKED, Item, admitted_by, named_networks
+from core.defaults import DOCKER_NETWORK
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text
 
 EMPTY = "-"
@@ -27,7 +28,7 @@ _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "HOST": lambda container: container["Host"],
     "NETWORKS": lambda container: ", ".join(container.get("Networks", ())),
     "ADDRESSES": lambda container: " ".join(container["Addresses"]),
-    "DNS NAMES": lambda container: " ".join(container["DNSNames"]),
+    "DNS NAMES": lambda container: " ".join(_dns_names(container)),
     "STATE": lambda container: container.get("State", ""),
 }
 _PROJECT_COLUMNS: Mapping[str, Callable[[Item], str]] = {
@@ -59,6 +60,14 @@ def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:
     notes = [line for host in hosts for line in _notes(host)]
     projects = [*project_table(services), ""] if services else []
     return [*host_table(hosts), "", *projects, *listed, *([""] if notes else []), *notes]
+
+
+def _dns_names(container: Item) -> Iterable[str]:
+    """Return a container's DNS names; those on named networks unqualified, as their members use them."""
+    names: list[str] = container["DNSNames"]
+    for network in named_networks(container):
+        names = [name if network == DOCKER_NETWORK else name.partition(f".{network}.")[0] for name in names]
+    return dict.fromkeys(names)
 
 
 def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) -> list[str]:

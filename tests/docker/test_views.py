@@ -90,6 +90,37 @@ def test_status_lists_the_problems(host1: Shell) -> None:
         assert text in status
 
 
+def test_ls_and_why_show_named_networks(host1: Shell) -> None:
+    labels = "-l com.docker.compose.project=shop -l com.docker.compose.service"
+    try:
+        for network in ("shop_front", "shop_back"):
+            host1.run(f"docker network create --driver=weavenet --ipam-driver=null {network}")
+        for service, network in (("edge", "front"), ("app", "front"), ("store", "back")):
+            options = f"--name shop-{service}-1 --net=shop_{network} --network-alias={service} {labels}={service}"
+            host1.run(f"docker run -d {options} alpine sleep 9999")
+        host1.run("docker network connect --alias=app shop_back shop-app-1")
+        both = re.compile(r"shop +app +1/1 ready +host1 +shop_back, shop_front")
+        eventually(lambda: both.search(host1.run("weave ls --projects shop")))
+        (local,) = json.loads(host1.run("weave ls --json shop_back"))
+        assert [(item["Name"], len(item["Addresses"])) for item in local["Containers"]] == [
+            ("shop-app-1", 2),
+            ("shop-store-1", 1),
+        ]
+        assert host1.run("weave why app store:5432").startswith("allowed")
+        assert "share no network: edge is on shop_front, and store" in host1.run("weave why edge store:5432")
+        for name in ("store", "store.shop_back", "store.shop_back.weave.local"):
+            assert re.match(r"store.shop_back. resolves to 10.*for shop-store-1 ", host1.run(f"weave why {name}"), re.S)
+        address = local["Containers"][1]["Addresses"][0].partition("/")[0]
+        assert re.search("held by shop-store-1 .*the network shop_back", host1.run(f"weave why {address}"), re.S)
+        assert re.search(
+            r"shop-app-1 .* shop_back, shop_front .*/22  app shop-app-1 ", host1.run_on_terminal("weave ls")
+        )
+        assert problems(host1) == KINDS
+    finally:
+        host1.run("docker rm -f shop-edge-1 shop-app-1 shop-store-1")
+    eventually(lambda: "shop" not in host1.run("weave ls --projects"))
+
+
 @pytest.mark.usefixtures("host1")
 @pytest.mark.skipif(browsers.find() is None, reason="NOT TESTED: the web UI needs chromium")
 def test_web_ui_shows_the_problems_and_its_badge_leads_to_the_advice(machines: Machines) -> None:

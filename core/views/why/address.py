@@ -128,7 +128,10 @@ def _earlier(evidence: Evidence, address: Address, *, is_free: bool) -> Iterator
 
 
 def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
-    """Yield how the range of the address came to its owner."""
+    """Yield the address's named network, or else how its range came to its owner."""
+    if networks := sorted({fact.body.network for fact in _attachments(evidence, address)} - {""}):
+        yield Step(f"it belongs to the network {' and '.join(networks)}", is_main=True)
+        return
     seed = evidence.past.seed
     universe = evidence.past.context.config.universe
     if seed is None or universe is None:

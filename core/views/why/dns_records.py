@@ -39,7 +39,9 @@ def names(evidence: Evidence) -> tuple[str, ...]:
 
 def matching_names(evidence: Evidence, text: str) -> tuple[str, ...]:
     """Return the registered names that a word means. On a named network, it is `NAME` or `NAME.NETWORK`."""
-    own, relative = absolute(text, evidence.past.context.config.domain), text.lower().removesuffix(".")
+    domain = evidence.past.context.config.domain
+    own = absolute(text, domain)
+    relative = own.removesuffix(domain).removesuffix(".")
     on_networks = (fact.body.name.lower() for fact in evidence.live(NameRecord) if is_in_network(fact.body))
     matches = {name for name in on_networks if relative in (name[:-1], name[:-1].rpartition(".")[0])}
     return (*((own,) if own in names(evidence) else ()), *sorted(matches - {own})[:NETWORKS_MAX])

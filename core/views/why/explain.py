@@ -201,7 +201,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
         container, ifname = read_attachment_key(fact.key)
         if container == ident:
             hosts.add(evidence.of(fact.peer))
-            shown = " ".join(fact.body.addresses)
+            shown = " ".join(fact.body.addresses) + (f" to {fact.body.network}" if fact.body.network else "")
             text = f"{evidence.of(fact.peer)} attached it with {ifname} {shown} ({fact.body.why})"
             steps.append(Step(text, fact.body.at_ms, fact.cited, is_main=True))
             addresses.add_all(filter(None, map(_address, fact.body.addresses)))

@@ -18,6 +18,13 @@ const among = (list, model) => {
   return names.join(" ") || "none";
 };
 
+// A container's DNS names without the domain, and without the hostname that Docker has generated.
+const shortNames = (item, model) => {
+  const domain = `.${model.host.domain}`;
+  const names = model.namesOfContainer(item).map(({ name }) => (name.endsWith(domain) ? name.slice(0, -domain.length) : name));
+  return names.filter((name) => !/^[0-9a-f]{12}(\.|$)/.test(name));
+};
+
 const GROUP_LISTS = {
   Project: ["projects", "Projects", [
     ["Project", (item) => item.project],
@@ -68,7 +75,7 @@ const listsOf = (groupKind) => [
     ["Networks", (item) => item.networks.join(", ")],
     ["Addresses", (item) => item.addresses.join(" ")],
     ["Ports", (item, key, model) => model.portsOf(key, item).join(", ")],
-    ["Names", (item, key, model) => model.namesOfContainer(item).map((entry) => entry.name).join(" ")],
+    ["Names", (item, key, model) => shortNames(item, model).join(" ")],
     ["Since (UTC)", (item) => clock(item.at_ms)],
   ]],
   GROUP_LISTS[groupKind],
