@@ -8,12 +8,15 @@ import pytest
 
 from core.config import WEAVE_NET, SeedMode
 from core.dns.status import DnsServerStatus
+from core.events import LinkDown, LinkUp
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord, gone
 from core.health.diagnostic import ERROR, WARNING
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
+from core.types import HostPort, Instant, LinkId
 from core.views.problem_list import alarms, all_problems, list_notices, list_problems
+from tests.unit.core.playbook import HIGH, Playbook, hello
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.statuses import failed, link, status_with
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
@@ -129,3 +132,23 @@ def test_problems_of_an_application_are_listed_until_they_are_corrected() -> Non
     sample.run(BOB, "blog-db-1", "10.32.0.130", has_volume=True, state="stopped")
     sample.run(CAT, "blog-api-1", "10.32.0.200")
     assert problems_of(sample) == []
+
+
+def test_wrong_password_is_forgotten_once_that_host_has_connected() -> None:
+    host = Playbook()
+    host.start()
+
+    def connect(number: int) -> None:
+        host.happens(LinkUp(LinkId(number), False, HostPort("192.0.2.2", 40_000), None, f"{number:016x}", False))
+
+    def failures() -> list[Problem]:
+        lines = host.replica.describe(Instant(host.now_ms, 0)).mesh.connections
+        return [line.code for line in lines if line.state == "failed"]
+
+    connect(1)
+    host.happens(LinkDown(LinkId(1), "wrong password", code=Problem.WRONG_PASSWORD))
+    host.advance(120_000)
+    assert failures() == [Problem.WRONG_PASSWORD]
+    connect(2)
+    host.hears(2, hello(HIGH))
+    assert failures() == []
