@@ -92,6 +92,7 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
     if name:
         all_containers[-1] = {**all_containers[-1], "name": name}
     apps = [(app, [item for item in all_containers if item["service"] == app[1]]) for app in APPS]
+    services = {app[1]: _service(app, items) for app, items in apps if app[2] and items}
     return {
         "host": {"me": _me(names[0])},
         "peers": peers,
@@ -101,7 +102,7 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
             f"{_peer(0)}\tweave:expose\tweave": _exposed(),
         },
         "names": dict(_names(all_containers)),
-        "services": {app[1]: _service(app, items) for app, items in apps if app[2] and items},
+        "services": services,
         "policies": {
             f"{app[0]}/only-{app[1]}": _policy(app, items, all_containers) for app, items in apps[1:3] if items
         },
@@ -109,7 +110,7 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
         "projects": {
             f"{app[0]}\t{app[1]}": _project(app, items) for app, items in apps if items and items[0]["project"]
         },
-        "problems": {},
+        "problems": dict(_problems(peers, services)),
         "tries": {},
     }
 
@@ -164,13 +165,17 @@ def _container(number: int, host: int) -> Item:
     return {
         "peer": _peer(host), "container": digest, "workload": f"{namespace}/{name}" if is_pod else "", "name": name,
         "namespace": namespace, "project": "" if is_pod else namespace, "service": service, "ifname": "ethwe",
-        "holders": [digest], "networks": ["weave"], "state": "starting" if host == 0 and number == 3 else "ready",
+        "holders": [digest], "networks": ["weave"], "state": _state(number, host),
         "mac": f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}",
         "addresses": [f"10.{32 + host % 16}.{number // 250}.{number % 250 + 1}/12"],
         "netns": f"/proc/{1000 + number}/ns/net",
         "ports": ["9153/tcp metrics"] if is_pod else [], "why": "docker", "at_ms": 1_798_000_000_000 + number * 1000,
         "is_up": (number != 3) if host == 0 else None, "waits_for": "an address" if host == 0 and number == 3 else "",
     }  # fmt: skip
+
+
+def _state(number: int, host: int) -> str:
+    return "unreachable" if host % 37 == 17 else "starting" if host == 0 and number == 3 else "ready"
 
 
 def _exposed() -> Item:
@@ -180,6 +185,20 @@ def _exposed() -> Item:
         "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "", "project": "",
         "holders": ["weave:expose"], "networks": ["weave"], "state": "ready",
     }  # fmt: skip
+
+
+def _problems(peers: Section, services: Section) -> Iterator[tuple[str, Item]]:
+    lost = {str(item["nickname"]): peer for peer, item in peers.items() if not item["is_reachable"]}
+    problems = [("peer-unreachable", name, f"{name} is unreachable") for name in lost]
+    problems += (("service", name, f"{name}: {item['trouble']}") for name, item in services.items() if item["trouble"])
+    for order, (kind, subject, message) in enumerate(problems):
+        yield (
+            f"{kind}\t{subject}\t1",
+            {
+                "kind": kind, "level": "warning", "subject": subject, "peer": lost.get(subject, ""),
+                "message": message, "advice": "run 'weave doctor'", "order": order,
+            },
+        )  # fmt: skip
 
 
 def _project(app: tuple[str, str, int], items: list[Item]) -> Item:

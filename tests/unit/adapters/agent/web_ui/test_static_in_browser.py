@@ -187,7 +187,7 @@ def test_no_list_overflows_horizontally(page: Browser) -> None:
     hidden = "['table', 'list-tabs'].map((id) => document.getElementById(id)).map((e) => e.scrollWidth - e.clientWidth)"
     for width in (390, 1366, 1440):
         page.device(width, 900)
-        for name in ("peers", "links", "containers", "projects", "names", "services", "policies", "ranges"):
+        for name in ("peers", "links", "containers", "projects", "names", "services", "policies", "ranges", "problems"):
             assert navigate(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
 
 
