@@ -53,7 +53,7 @@ quick="dockerd:docker.io busybox:busybox-static iptables-nft:iptables openssl:op
 system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
-    gpg:gpg gpg-agent:gpg-agent"
+    gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl"
 # User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
 [ "$(uname -m)" != x86_64 ] || system="$system linux.uml:user-mode-linux"
 release="qemu-aarch64-static:qemu-user-static"

@@ -33,7 +33,8 @@ mkdir -p /run/lock /run/netns
 mount --bind "$1/docker" /var/lib/docker
 hostname "$2"
 """
-IMAGES = {"nginx": "httpd -f -p 80 -h /www", "alpine": "sh", "redis": "httpd -f -p 6379 -h /www"}
+WEB_SERVER = "httpd -f -p 80 -h /www"
+IMAGES = {"nginx": WEB_SERVER, "nginx:alpine": WEB_SERVER, "alpine": "sh", "redis": "httpd -f -p 6379 -h /www"}
 """The images in the documentation's examples, with the command that each substitute runs."""
 SETTLED = """settled() {
     until weave status connections | grep -q established; do sleep 0.1; done
@@ -41,6 +42,9 @@ SETTLED = """settled() {
 }
 """
 """A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
+COMPOSE = """docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }
+"""
+"""A shell function, because Debian 12 has Compose only as a separate program."""
 SILENCE = """table ip silence {
     chain inbound { type filter hook prerouting priority -400; ip saddr { OTHERS } drop; }
     chain outbound { type filter hook postrouting priority 400; ip daddr { OTHERS } drop; }
@@ -144,7 +148,7 @@ class Shell:
             command, cwd=directory, text=True, bufsize=1, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT
         )
         assert self._process.stdin is not None
-        self._process.stdin.write(SETTLED)
+        self._process.stdin.write(SETTLED + COMPOSE)
 
     def __enter__(self) -> Shell:
         return self

@@ -25,7 +25,7 @@ def programs() -> Path:
 
 
 def add_traefik(machines: Machines, host: str, directory: Path) -> None:
-    machines.add_image(host, "traefik", image_of(directory / "traefik"), 'ENTRYPOINT ["/program"]')
+    machines.add_image(host, "traefik:v3", image_of(directory / "traefik"), 'ENTRYPOINT ["/program"]')
 
 
 def add_prometheus(machines: Machines, host: str, directory: Path) -> None:
@@ -34,12 +34,12 @@ def add_prometheus(machines: Machines, host: str, directory: Path) -> None:
     machines.add_image(host, "prom/prometheus", image, "USER 65534:65534", f"CMD {json.dumps(command)}")
 
 
-def image_of(program: Path) -> bytes:
-    """Return an image with a program, and this machine's dynamic loader and C library."""
+def image_of(program: Path, *files: Path) -> bytes:
+    """Return an image with a program, further files, and this machine's dynamic loader and C library."""
     linked = subprocess.run(("ldd", "/bin/sh", program), capture_output=True, text=True, check=False).stdout
     with io.BytesIO() as file:
         with tarfile.open(fileobj=file, mode="w", dereference=True) as tar:
             tar.add(program, "program")
-            for library in sorted(set(re.findall(r"(/\S+) \(0x", linked))):
-                tar.add(library)
+            for path in (*sorted(set(re.findall(r"(/\S+) \(0x", linked))), *files):
+                tar.add(path)
         return file.getvalue()
