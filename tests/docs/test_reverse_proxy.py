@@ -24,7 +24,7 @@ trap 'sleep 6; exit' TERM; httpd -f -p 80 -h /www & wait"""
 """A web server that keeps serving for a while after its stop signal."""
 RUN_SHOP = (
     "docker run -d --net=weave --name {0} --hostname {0} --health-cmd 'wget -qO- localhost' --health-interval 1s "
-    "-l 'traefik.http.routers.{1}.rule=Host(`{1}`)' -l traefik.http.services.{1}.loadbalancer.server.port=80 shop"
+    "-l 'traefik.http.routers.{1}.rule=Host(`{1}`)' -l traefik.http.services.{1}.loadbalancer.server.port=80 nginx"
 )
 GET = "curl -s -m 10 -H 'Host: {}' http://localhost/host"
 KILL_AGENT = "read pid _ </run/weave/weave.pid; kill -9 $pid"
@@ -52,7 +52,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         shells = {host: stack.enter_context(Shell(machines.command(host))) for host in ("host1", "host2")}
         for host in shells:
             machines.need_docker(host)
-            machines.add_image(host, "shop", busybox_image(), "EXPOSE 80", f"CMD {json.dumps(['sh', '-c', SHOP])}")
+            machines.add_image(host, "nginx", busybox_image(), "EXPOSE 80", f"CMD {json.dumps(['sh', '-c', SHOP])}")
         proxy_images.add_traefik(machines, "host1", programs)
         proxy_images.add_prometheus(machines, "host1", programs)
         shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
@@ -110,7 +110,7 @@ def test_no_request_fails_while_an_agent_is_killed_or_upgraded(hosts: Hosts) -> 
 
 def test_prometheus_scrapes_containers_on_both_hosts(hosts: Hosts) -> None:
     hosts.one.run(
-        "docker run -d --name shop --net=weave -l 'traefik.http.routers.shop.rule=Host(`shop.example.com`)' shop"
+        "docker run -d --name shop --net=weave -l 'traefik.http.routers.shop.rule=Host(`shop.example.com`)' nginx"
     )
     eventually(lambda: len(hosts.one.run("weave dns-lookup shop").split()) == 2)
     addresses = hosts.one.run("weave dns-lookup shop; docker restart -t0 prometheus >/dev/null").split()
