@@ -5,8 +5,9 @@
     ```text                      the expected output of the preceding commands on the last host
     ```toml NAME host1           a file with that name, written on these hosts
 
-`tests/sim/test_tutorial.py` runs the Python blocks. The rendered page shows neither the words after the language, nor
-these comments above a block:
+`tests/sim/test_tutorial.py` runs the Python blocks. On a page with several hosts, a block's first line repeats them, as
+in `# on host1 and host2`. The rendered page shows neither the words after the language, nor these comments above
+a block:
 
     <!-- not run: REASON -->     skips the block
     <!-- first: COMMANDS -->     setup commands that run before the block; `first on host2:` selects the host

@@ -10,6 +10,7 @@ import pytest
 from tests.docs.example_runner import DOCS, ROOT
 from tests.docs.examples import FENCE, examples, output_matches
 
+HOST = r"\b(?:host\d|home\d|vps)\b"
 PAGE = """
 # A page
 
@@ -84,3 +85,14 @@ def test_no_block_shows_a_wildcard_or_hides_a_failure(page: Path) -> None:
     """An ellipsis after a comma is the syntax for a list."""
     blocks = FENCE.findall(page.read_text("utf-8"))
     assert [text for _, _, text in blocks if re.search(r"(?<!,)…|\|\| true", text)] == []
+
+
+@pytest.mark.parametrize("page", [ROOT / "README.md", *sorted(DOCS.glob("*/*.md"))], ids=lambda page: page.stem)
+def test_blocks_show_their_hosts_on_a_page_with_several(page: Path) -> None:
+    """Neither GitHub nor the site renders the words after a block's language."""
+    blocks = [
+        (re.findall(HOST, info), text.partition("\n")[0]) for _, info, text in FENCE.findall(page.read_text("utf-8"))
+    ]
+    if any(hosts not in ([], ["host1"]) for hosts, _ in blocks):
+        shown = [(hosts, re.findall(HOST, line.partition(" on ")[2]) if "# " in line else []) for hosts, line in blocks]
+        assert [hosts for hosts, named in shown if hosts and hosts != named] == []
