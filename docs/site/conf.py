@@ -28,15 +28,15 @@ pygments_dark_style = "github-dark"
 suppress_warnings = ["misc.highlighting_failure"]
 
 INDEX = "docs/index"
-ROW = re.compile(r"^\| \[.+?\]\(([^)#]+)\.md\)", re.MULTILINE)
+ITEM = re.compile(r"^\* \[.+?\]\(([^)#]+)\.md\)", re.MULTILINE)
 
 
 def menu(index: str) -> str:
-    """Return one toctree for each section of the index, with the pages that its table lists."""
+    """Return one toctree for each section of the index, with the pages that it lists."""
     trees = [f":hidden:\n\n{INDEX}"]
     for section in index.split("\n## ")[1:]:
         caption = section.partition("\n")[0]
-        pages = "\n".join(posixpath.normpath(f"docs/{page}") for page in ROW.findall(section))
+        pages = "\n".join(posixpath.normpath(f"docs/{page}") for page in ITEM.findall(section))
         trees.append(f":hidden:\n:caption: {caption}\n\n{pages}")
     return "".join(f"\n```{{toctree}}\n{tree}\n```\n" for tree in trees)
 
