@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import argparse
-import ast
 import os
 import re
 import sys
 import textwrap
 from collections.abc import Callable, Mapping
-from dataclasses import fields
 from pathlib import Path
 from unittest import mock
 
@@ -47,18 +45,18 @@ def facts() -> str:
     """Return `facts.md`."""
     from core.facts.types import KINDS
 
-    described = _described(ROOT / "core" / "facts" / "types.py")
     lines = [
         "# Fact types",
         "",
-        "This page lists each type of fact with its key and the fields of its body, which is a MessagePack map.",
+        "The body of a fact is a MessagePack map, whose fields are described in `core/facts/types.py`.",
         "The number in a type's name is its schema version. Hosts store and forward unknown types and fields.",
+        "",
+        "| Type | Key and meaning |",
+        "|---|---|",
     ]
     for kind, shape in KINDS.items():
-        title, notes = described[shape.__name__]
-        lines += ["", f"## {kind}", "", title]
-        lines += ["", "| Field | Type | Meaning |", "|---|---|---|"] if fields(shape) else []
-        lines += [f"| `{field.name}` | {field.type} | {notes[field.name]} |" for field in fields(shape)]
+        summary = (shape.__doc__ or "").partition("\n\n")[0]
+        lines.append(f"| `{kind}` | {' '.join(summary.split())} |")
     return "\n".join(lines) + "\n"
 
 
@@ -166,23 +164,6 @@ def _option(self: argparse.HelpFormatter, action: argparse.Action) -> str:
         return self._metavar_formatter(action, self._get_default_metavar_for_positional(action))(1)[0]
     value = "" if action.nargs == 0 else f" {self._format_args(action, default)}"
     return ", ".join(f"{name}{value}" for name in action.option_strings)
-
-
-def _described(path: Path) -> dict[str, tuple[str, dict[str, str]]]:
-    """Return the docstring of each class and of its fields."""
-    found = {}
-    for node in ast.parse(path.read_text()).body:
-        if not isinstance(node, ast.ClassDef):
-            continue
-        notes: dict[str, str] = {}
-        last = ""
-        for item in node.body:
-            if isinstance(item, ast.AnnAssign) and isinstance(item.target, ast.Name):
-                last = item.target.id
-            elif isinstance(item, ast.Expr) and isinstance(item.value, ast.Constant) and last:
-                notes[last] = " ".join(str(item.value.value).split())
-        found[node.name] = (ast.get_docstring(node) or "", notes)
-    return found
 
 
 if __name__ == "__main__":
