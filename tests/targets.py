@@ -48,6 +48,7 @@ LONG = (
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docs/test_examples.py",
+    "tests/docs/test_home_and_server.py",
     "tests/docs/test_readme.py",
     "tests/docs/test_reverse_proxy.py",
     "tests/kernel/agents/test_continuity.py",
