@@ -89,7 +89,11 @@ class _Expected:
                 for each in entries
                 for name, network in each["NetworkSettings"]["Networks"].items()
             ]
-            expected = [(each.name, each.network, self.addresses[each.name]) for each in self.attached]
+            # Version 0.8.0 lists all containers under `weave`.
+            expected = [
+                (each.name, each.network if host.supports("named") else "weave", self.addresses[each.name])
+                for each in self.attached
+            ]
             yield from _compare(f"{host.name}: the discovery socket", sorted(actual), sorted(expected))
 
     def lookups(self, client: Container, names: Collection[str]) -> list[str]:
