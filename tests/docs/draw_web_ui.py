@@ -9,7 +9,7 @@ from pathlib import Path
 from bench.browser import Browser
 from tests.docs.examples import examples
 from tests.docs.home_network import SERVER, home_network
-from tests.docs.test_home_and_server import PAGE, follow
+from tests.docs.tutorial_reader import PAGE, follow
 
 SETTLE_S = 12.0
 """Long enough for the hosts at home to connect over their LAN, and for the map to settle."""

@@ -50,10 +50,13 @@ def test_ls_shows_no_more_of_containers_than_the_web_ui_does(weave: Weave) -> No
     with build_opener(ProxyHandler({})).open(f"http://{weave.env['WEAVE_HTTP_ADDR']}/picture") as response:
         public = response.read().decode()
     containers = [item for host in json.loads(without_socket(weave, "ls --json").out) for item in host["Containers"]]
-    assert {tuple(item) for item in containers} == {("ID", "Name", "Addresses", "DNSNames")}
-    texts = [text for item in containers for text in (item["ID"], item["Name"], *item["Addresses"], *item["DNSNames"])]
+    assert {key for item in containers for key in item} == {
+        *("ID", "IDs", "Name", "Addresses", "DNSNames", "State", "Project", "Service", "Networks")
+    }
+    values = [value for item in containers for value in item.values()]
+    texts = [text for value in values for text in ([value] if isinstance(value, str) else value)]
     assert [text for text in texts if text not in public] == []
-    assert "ready" not in without_socket(weave, "ls", at_terminal=True).out
+    assert without_socket(weave, "ls", at_terminal=True) == weave.at_terminal("ls")
 
 
 @pytest.mark.parametrize("command", ["why web", "at -5m status", "forget host2", "policy rm x", "prime", "dns-args"])
