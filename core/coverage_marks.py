@@ -59,8 +59,6 @@ MARKS = frozenset(
         "mesh.neighbour-slow-to-tell",
         "names.back-in-time",
         "names.withheld",
-        "networks.slot-leased",
-        "networks.slot-lost",
         "paths.believed",
         "paths.believed-in-silence",
         "paths.changed",

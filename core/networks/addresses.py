@@ -137,7 +137,6 @@ class NetworkAddresses(Component):
             if slot.subnet == block and space.owns(slot.address):
                 usable.append(slot.address)
             elif not self._protects_containers(slot.address):
-                self._context.mark("networks.slot-lost")
                 allocator.release(HOLDER, (slot,))
         return usable
 
@@ -185,7 +184,6 @@ class NetworkAddresses(Component):
     def _leased(self, result: tuple[Cidr, ...] | str) -> None:
         self._is_leasing = False
         if not isinstance(result, str):
-            self._context.mark("networks.slot-leased")
             self.facts_changed()
             return
         while self._pending:
