@@ -31,7 +31,7 @@ def prepare(machines: Machines, host: str) -> str:
     )
     setup = f"{files}export PODMAN_IGNORE_CGROUPSV1_WARNING=1 {variables}\n"
     for name, program in IMAGES.items():
-        script = f"{setup}podman import --quiet --change 'CMD {program}' - docker.io/library/{name}:latest"
+        script = f"{setup}podman import --quiet --change 'CMD {program}' - docker.io/library/{name}"
         subprocess.run((*machines.command(host), "-c", script), input=busybox_image(), capture_output=True, check=True)
     return setup
 
