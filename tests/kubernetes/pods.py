@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import socket
 import threading
 from collections.abc import Iterator
@@ -94,7 +95,13 @@ def http_get(namespace: str, address: str, port: int = PORT) -> tuple[str, str]:
             contextlib.suppress(ConnectionRefusedError, TimeoutError),
         ):
             client.settimeout(RESPONSE_TIMEOUT_S)
-            client.connect((address, port))
+            try:
+                client.connect((address, port))
+            except OSError as error:
+                # ARP gives up after three seconds, before our timeout. A migrating node can be silent for that long.
+                if error.errno == errno.EHOSTUNREACH:
+                    return False
+                raise
             client.sendall(b"GET /cgi-bin/who HTTP/1.0\r\n\r\n")
             with client.makefile("rb") as response:
                 fields[:] = response.read().decode().split("\r\n\r\n")[1].split()
