@@ -9,16 +9,14 @@ per start depends on the number of networks.
 from __future__ import annotations
 
 import statistics
-import sys
 import time
 from pathlib import Path
 
-from bench.docker_dns import Host, docker_host
+from bench.docker_dns import WEAVE, Host, docker_host
 from bench.figures import tcp_figures
 from bench.networks import Network, sh
 from bench.peers import IMAGE
 
-WEAVE = str(Path(sys.executable).with_name("weave"))
 ADDRESSES = ("198.18.9.1", "198.18.9.2")
 STARTS, STREAMS = 30, 5
 FEW, MANY = 10, 100

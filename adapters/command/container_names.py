@@ -12,6 +12,7 @@ import re
 
 from adapters.command.common import control_socket
 from adapters.shared.agent_client import AgentError, query
+from core.defaults import ENDPOINT
 
 LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
 """Matches the ID of a Docker container, or of its endpoint on a Docker network."""
@@ -66,6 +67,6 @@ def _names_in_dns() -> dict[str, str]:
     try:
         entries = json.loads(query(control_socket(), "/name", timeout_s=TIMEOUT_S))
         pairs = ((str(entry["ContainerID"]), str(entry["Hostname"]).partition(".")[0]) for entry in reversed(entries))
-        return {ident.removeprefix("endpoint-"): name for ident, name in pairs if not re.fullmatch(SHORT_ID, name)}
+        return {ident.removeprefix(ENDPOINT): name for ident, name in pairs if not re.fullmatch(SHORT_ID, name)}
     except (AgentError, ValueError, KeyError, TypeError):
         return {}
