@@ -72,6 +72,8 @@ class _Entry:
     opened: tuple[object, ...] = ()
     """The namespace, address and servers of the sockets that the current DNS server has."""
     problem: str = ""
+    text: str = ""
+    """`relay` as it was last saved; empty after a change. Each start of a container saves the relays of all."""
     abort_wait: threading.Event = field(default_factory=threading.Event)
 
 
@@ -202,6 +204,7 @@ class Relays(AgentPart):
             entry.abort_wait.set()
             entry.abort_wait = threading.Event()
         entry.relay = relay
+        entry.text = ""
         self._has_changed.set()
         return entry
 
@@ -285,7 +288,9 @@ class Relays(AgentPart):
                 self.remove(key)
 
     def _saved_form(self) -> bytes:
-        return json.dumps({key: [item.inode, item.relay.to_text()] for key, item in self._entries.items()}).encode()
+        for entry in self._entries.values():
+            entry.text = entry.text or entry.relay.to_text()
+        return json.dumps({key: [item.inode, item.text] for key, item in self._entries.items()}).encode()
 
     def _save(self, content: bytes) -> None:
         if content == b"{}":

@@ -100,3 +100,17 @@ def test_relay_is_opened_when_its_namespace_appears_and_removed_when_that_is_gon
     monkeypatch.setattr(relays, "is_namespace", appears_at_the_fourth_look)
     monkeypatch.setattr(relays, "SWEEP_S", 0.01)
     run(test)
+
+
+def test_relay_that_changes_after_it_was_saved_is_saved_again(tmp_path: Path) -> None:
+    async def test() -> None:
+        part, _ = await serving(tmp_path, OWN_NETNS)
+        job = asyncio.create_task(part.run())
+        while not (tmp_path / relays.FILE).exists():
+            await asyncio.sleep(0.01)
+        job.cancel()
+        await part.set("web", Relay(OWN_NETNS, DOCKER_DNS_SERVER, (DOCKER_DNS_SERVER,), RelayClient(name="renamed")))
+        await part.close()
+        assert "renamed" in (tmp_path / relays.FILE).read_text()
+
+    run(test)
