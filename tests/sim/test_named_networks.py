@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import itertools
+from dataclasses import replace
 
 import pytest
 
-from core.defaults import ENDPOINT
+from core.defaults import ENDPOINT, NETWORK_RANGE
 from core.events import Allocate
 from core.health.problems import Problem
 from core.ipam.slots import SLOT_SIZE, SLOTS_MAX
-from core.types import Subnet, address_of, subnet_of
-from sim.actions import CutPower, Heal, HostIndex, Kill, RemovePeers, Split, Start
+from core.networks.claims import candidates
+from core.types import Subnet, address_of, address_text, subnet_of
+from sim.actions import Attach, CutPower, Expose, Heal, HostIndex, Kill, RemovePeers, Split, Start
 from sim.faults.docker_plugin import NETWORKS, StartPluginContainer, StopPluginContainer
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
@@ -21,8 +23,8 @@ SHOP, COLLIDING, PROXY = NETWORKS
 class Network(SimulatedNetwork):
     """Three hosts, of which c owns the end of the range."""
 
-    def __init__(self, universe: str = "10.32.0.0/12", **fields: object) -> None:
-        super().__init__(THREE, universe=universe, kernels=True, **fields)
+    def __init__(self, universe: str = "10.32.0.0/12", hosts: tuple = THREE, **fields: object) -> None:
+        super().__init__(hosts, universe=universe, kernels=True, **fields)
         self._numbers = itertools.count()
         self.wait(5_000)
 
@@ -169,6 +171,43 @@ def test_a_network_with_two_subnets_raises_an_alarm() -> None:
     network.take_down(SHOP, (B,))
     network.start(B, SHOP)
     assert not network.kinds(C)
+
+
+@pytest.mark.parametrize("is_exposed", [True, False])
+def test_a_network_avoids_a_subnet_that_a_user_has_chosen_except_for_an_exposed_host(is_exposed: bool) -> None:
+    network, first = Network(), next(candidates(subnet_of(NETWORK_RANGE), SHOP))
+    cidr = f"{address_text(first.lo + 1)}/22"
+    network.perform(Expose(B, cidr) if is_exposed else Attach(B, "manual", cidr))
+    network.wait(5_000)
+    network.start(A, SHOP)
+    assert (network.subnets(SHOP) == {first}) == is_exposed
+
+
+def test_a_duplicate_address_raises_an_alarm_that_names_the_container_on_the_network() -> None:
+    network = Network()
+    network.start(A, SHOP)
+    (address,) = network.addresses(SHOP)
+    network.perform(Attach(B, "manual", f"{address_text(address)}/22"))
+    network.wait(5_000)
+    (problem,) = network.problems(C)
+    assert problem.kind == Problem.ADDRESS_CONFLICT
+    assert f"on the network {SHOP} is assigned" in problem.text
+    assert "manual" not in problem.advice
+    assert "more" not in problem.text
+
+
+def test_an_ephemeral_host_that_starts_alone_waits_for_the_others_before_it_refuses() -> None:
+    network = Network(hosts=(THREE[0], replace(THREE[1], ephemeral_ms=600_000), THREE[2]))
+    network.lease_slots()
+    network.perform(CutPower(B), Split((B,)))
+    network.wait(1_000)
+    network.perform(Start(B))
+    network.wait(1_000)
+    network.start(B, SHOP)
+    assert not network.addresses(SHOP)
+    network.perform(Heal())
+    network.wait(30_000)
+    assert len(network.addresses(SHOP)) == 1
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from adapters.command.cli import main
 from adapters.command.help import help_of, overview, usage_of
 from adapters.command.table import COMMANDS, Trait
 from adapters.shared.password import from_pipe
+from tests.unit.adapters.command.fake_servers import FakeHost
 from tests.unit.adapters.command.no_exec import ExecCalled
 
 pytestmark = pytest.mark.usefixtures("no_agent_or_docker")
@@ -125,6 +126,21 @@ def test_non_utf_8_argument_is_reported_with_escaped_bytes(capfd: pytest.Capture
         out, err = capfd.readouterr()
         assert out == ""
         assert "\\xff" in err
+
+
+@pytest.mark.usefixtures("no_agent_or_docker")
+def test_non_utf_8_password_is_not_printed(capfd: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(ExecCalled):
+        main(["launch", "--password", "secret\udcff"])
+    assert "secret" not in capfd.readouterr().err
+
+
+def test_command_without_an_effect_prints_a_hint_for_scripts_too(
+    fake_host: FakeHost, capfd: pytest.CaptureFixture[str]
+) -> None:
+    fake_host.agent.responses["GET /ps"] = ""
+    assert main(["hide", "10.9.0.1/24"]) == 0
+    assert "had no address" in capfd.readouterr().err
 
 
 @pytest.mark.parametrize("verb", [*(verb for verb in COMMANDS if Trait.ROOT in COMMANDS[verb].traits), "launch"])

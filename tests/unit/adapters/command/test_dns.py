@@ -1,4 +1,4 @@
-"""Tests `weave dns-lookup --wait`."""
+"""Tests `weave dns-lookup --wait`, and what `dns-add` and `dns-remove` send to the agent."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from adapters.command import dns
 from adapters.command.common import UsageError
 from adapters.shared.agent_client import NotRunning, Refused
 from adapters.shared.command_line import Failure
+from tests.unit.adapters.command.fake_servers import FakeHost
 
 
 def respond(monkeypatch: pytest.MonkeyPatch, *responses: str | Exception) -> None:
@@ -52,3 +53,17 @@ def test_project_is_passed_to_the_agent(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(dns, "request_or_fail", lambda _method, route: route)
     assert dns.lookup(["--project", "a&b", "db"]) == "/lookup/db?project=a%26b\n"
     assert dns.lookup(["db", "--wait", "--project=shop"]) == "/lookup/db?ready=true&project=shop\n"
+
+
+def test_removal_is_limited_to_the_given_name(fake_host: FakeHost) -> None:
+    dns.remove(["10.32.0.9", "-h", "db.weave.local"])
+    dns.remove(["10.32.0.9"])
+    assert [change.partition("?")[2] for change in fake_host.agent.changes] == [
+        "fqdn=db.weave.local&remark=true",
+        "remark=true",
+    ]
+
+
+def test_text_record_without_a_container_gets_no_address(fake_host: FakeHost) -> None:
+    dns.add(["-h", "db.weave.local", "--txt", "role=primary"])
+    assert fake_host.agent.changes == ["POST /name/weave:extern fqdn=db.weave.local&txt=role=primary"]

@@ -38,3 +38,11 @@ def test_host_that_was_never_launched_is_advised_to_encrypt(tmp_path: Path) -> N
     assert "'weave launch --secure'" in advice()
     (tmp_path / JOURNAL_FILE).touch()
     assert "'weave launch --resume'" in advice()
+
+
+def test_user_who_cannot_read_the_data_is_not_advised_to_start_a_new_network(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    settings = parse([f"--data-dir={tmp_path}"], {"WEAVE_RUNTIME_DIR": str(tmp_path)})
+    monkeypatch.setattr("os.access", lambda *_: False)
+    assert "'weave launch --resume'" in next(host_findings(settings)).advice

@@ -349,6 +349,9 @@ def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
         await harness.server.send_events("nodes", expired_event)
         await harness.until(lambda: any("older data" in note for note in harness.log))
         assert len(harness.lists) == 1
+        for pods in ("the pods cannot be listed", ""):
+            harness.agent._set_error("pods", pods)
+        assert "INFO the API server answers again" not in harness.log, "the nodes are still missing"
         lists["metadata"] = {**now, "resourceVersion": "900"}
         harness.server._changes["nodes"].clear()
         await harness.until(lambda: len(harness.lists) == 2)

@@ -17,7 +17,7 @@ from adapters.agent.lifecycle.configuration import PASSWORD_LOST, PLUGIN_OFF, Co
 from adapters.agent.lifecycle.startup import Start
 from adapters.shared import saved_config
 from adapters.shared.options.settings import parse
-from adapters.shared.saved_config import Encryption
+from adapters.shared.saved_config import Encryption, Launch
 from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.loop_harness import run
@@ -43,6 +43,18 @@ def test_encryption_is_recorded_but_a_supplied_key_is_not(tmp_path: Path, saves_
     asyncio.run(start(tmp_path, key=KEY, saves_key=saves_key).run())
     saved = saved_config.load(tmp_path)
     assert (saved.encryption, saved.key) == (Encryption.EXPECTED, KEY if saves_key else None)
+
+
+@pytest.mark.parametrize("saves_key", [False, True])
+def test_options_of_weave_set_are_passed_to_the_unit_without_a_supplied_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, saves_key: bool
+) -> None:
+    for name in ("UNIT_DIRECTORY", "VOLATILE_UNIT_DIRECTORY"):
+        monkeypatch.setattr(saved_config, name, tmp_path / name)
+    trial = Launch(["--mtu=1300"], [], {}, "/", has_key=True, resume=False)
+    asyncio.run(start(tmp_path, key=KEY, saves_key=saves_key, trial=trial).run())
+    assert "--mtu=1300" in (saved_config.UNIT_DIRECTORY / saved_config.UNIT_LAUNCH).read_text()
+    assert (saved_config.UNIT_DIRECTORY / saved_config.UNIT_KEY).exists() == saves_key
 
 
 def test_lost_password_raises_an_alarm_until_a_second_launch_confirms_it(tmp_path: Path) -> None:

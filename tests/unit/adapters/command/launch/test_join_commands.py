@@ -42,6 +42,12 @@ def test_agent_gets_only_the_id_and_the_terms_of_an_invitation(host: FakeHost) -
     assert re.fullmatch("PUT /invitations/[0-9a-f]+ lifetime-ms=5400000&reusable=true", request)
 
 
+def test_listing_the_invitations_creates_none(host: FakeHost) -> None:
+    host.agent.responses["GET /invitations"] = "none\n"
+    assert invite_command(["--list"], "") == "none\n"
+    assert host.agent.changes == []
+
+
 @pytest.mark.parametrize("lifetime", ["", "0s", "10", "1w", "1.5h", "-1h", "999999999d"])
 def test_invalid_lifetime_creates_no_invitation(fake_host: FakeHost, lifetime: str) -> None:
     with pytest.raises(Failure, match="--expires needs a duration"):

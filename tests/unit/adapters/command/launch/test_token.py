@@ -78,6 +78,11 @@ def test_names_and_passwords_that_resemble_a_token_keep_their_meaning(args: list
     assert token.expanded(args, {}, with_peer=True) == args
 
 
+@pytest.mark.parametrize(("value", "password"), [(GENERATED, PASSWORD), ("correct horse", "correct horse")])
+def test_old_password_may_be_a_token_or_a_password(value: str, password: str) -> None:
+    assert token.expanded([token.OLD_OPTION, value], {}, with_peer=True) == [token.OLD_OPTION, password]
+
+
 def test_a_token_as_the_password_gets_a_warning_that_names_the_option() -> None:
     (warning,) = warnings_about(GENERATED)
     assert "--join" in warning

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.shared.options.values import SettingsError, listen_address, peer_name, seed_mode
+from adapters.shared.options.values import SettingsError, listen_address, network_range, peer_name, seed_mode
 from core.config import SeedMode
 
 
@@ -28,3 +28,12 @@ def test_ipalloc_init_parses_a_seed_list_and_a_consensus_count() -> None:
 )
 def test_dns_listen_address_may_be_ipv4_or_ipv6_with_an_optional_port(text: str, expected: tuple[str, int]) -> None:
     assert listen_address(text) == expected
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [("fd00::/64", "IPv4"), ("10.48.0.0/23", "no room"), ("224.0.0.0/12", "reserved"), ("64.0.0.0/2", "reserved")],
+)
+def test_unusable_network_range_is_rejected(text: str, why: str) -> None:
+    with pytest.raises(SettingsError, match=why):
+        network_range(text)
