@@ -98,7 +98,7 @@ class _Expected:
 
     def lookups(self, client: Container, names: Collection[str]) -> list[str]:
         """Resolve all names in a container, up to the first query that fails."""
-        expected: dict[str, list[str]] = {name: [] for name in names}
+        expected: dict[str, list[str]] = {name: [] for name in names if name not in self._old_names(client.host)}
         expected |= {each.name: [self.addresses[each.name]] for each in self.attached if each.network == client.network}
         expected |= {role: self._replicas(role, client.network) for role in ROLES}
         domain = f"{NAMED}.weave.local" if client.network == NAMED else "weave.local"
@@ -140,6 +140,10 @@ class _Expected:
         replicas = [each for each in self.attached if (each.role, each.network) == (role, network)]
         ready = [each for each in replicas if each.status == "running"]
         return sorted(self.addresses[each.name] for each in ready or replicas)
+
+    def _old_names(self, host: str) -> set[str]:
+        """Return the names that Docker's own DNS still has for renamed containers."""
+        return {name for each in self.containers if each.host == host for name in each.dns_names - {each.name}}
 
     def _on_local_network(self, host: str, name: str) -> list[str | None]:
         """Return what Docker's own DNS knows about a name on the bridge network `local`."""

@@ -46,6 +46,8 @@ class Container:
     networks: dict[str, str]
     """Its address on each Docker network."""
     namespace: Namespace
+    dns_names: frozenset[str]
+    """What Docker 25 and later answer for. After a rename and a crash, the default bridge has the previous name."""
 
     @property
     def is_attached(self) -> bool:
@@ -78,7 +80,11 @@ def inspect_all(host: str, machine: Namespace) -> list[Container]:
     for summary in get_json(socket, "/containers/json?all=1"):
         details = get_json(socket, f"/containers/{summary['Id']}/json")
         role, attachment = (details["Config"]["Labels"][LABELS + key] for key in ("role", "attachment"))
-        networks = {name: network["IPAddress"] for name, network in details["NetworkSettings"]["Networks"].items()}
+        endpoints = details["NetworkSettings"]["Networks"]
+        networks = {name: endpoint["IPAddress"] for name, endpoint in endpoints.items()}
+        dns_names = frozenset(name for endpoint in endpoints.values() for name in endpoint.get("DNSNames") or ())
         status, namespace = details["State"]["Status"], Namespace(machine.root / f"proc/{details['State']['Pid']}")
-        containers.append(Container(host, details["Name"][1:], role, attachment, status, networks, namespace))
+        containers.append(
+            Container(host, details["Name"][1:], role, attachment, status, networks, namespace, dns_names)
+        )
     return sorted(containers, key=lambda container: container.name)
