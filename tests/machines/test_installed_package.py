@@ -44,8 +44,11 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
             machine.run(f"export DEBIAN_FRONTEND=noninteractive; {INSTALL}")
         host1, host2 = machines
         output = host1.run(f"{LAUNCH} 2>&1")
-        host1.run(RUN_WEB)
         host2.run(join_command(output))
+        # Under emulation, the plugin starts more slowly than `weave launch` waits for it.
+        for machine in machines:
+            wait_for_output(machine, "docker network ls", "weavemesh")
+        host1.run(RUN_WEB)
         yield machines
 
 
