@@ -80,7 +80,8 @@ def _row(number: int) -> tuple[object, ...]:
     labels = [
         (f"traefik.http.routers.app{number}.key{key}", f"Host(`app{number}.example.com`)") for key in range(LABELS)
     ]
-    return f"{number:064x}", f"app{number}", "ready", [f"10.32.{number >> 8}.{number & 255}/12"], labels, ["80/tcp"]
+    addresses = [("weave", f"10.32.{number >> 8}.{number & 255}/12")]
+    return f"{number:064x}", f"app{number}", "ready", addresses, labels, ["80/tcp"]
 
 
 if __name__ == "__main__":
