@@ -98,7 +98,8 @@ class _Expected:
 
     def lookups(self, client: Container, names: Collection[str]) -> list[str]:
         """Resolve all names in a container, up to the first query that fails."""
-        expected: dict[str, list[str]] = {name: [] for name in names if name not in self._old_names(client.host)}
+        old_names = self._old_names(client.host)
+        expected: dict[str, list[str]] = {name: [] for name in names if name not in old_names}
         expected |= {each.name: [self.addresses[each.name]] for each in self.attached if each.network == client.network}
         expected |= {role: self._replicas(role, client.network) for role in ROLES}
         domain = f"{NAMED}.weave.local" if client.network == NAMED else "weave.local"
