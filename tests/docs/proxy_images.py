@@ -1,4 +1,4 @@
-"""Container images of real Traefik and Prometheus."""
+"""Container images of real Traefik, nginx and Prometheus."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.machines import Machines
-from tests.support import conda_forge
+from tests.support import conda_forge, debian_root
 from tests.support.download_cache import UnavailableError
 
 
@@ -26,6 +26,15 @@ def programs() -> Path:
 
 def add_traefik(machines: Machines, host: str, directory: Path) -> None:
     machines.add_image(host, "traefik:v3", image_of(directory / "traefik"), 'ENTRYPOINT ["/program"]')
+
+
+def add_nginx(machines: Machines, host: str, name: str) -> None:
+    """Add an image with Debian's nginx, which reads `/nginx.conf`, or skip the test."""
+    try:
+        image = image_of(debian_root.applications() / "usr/sbin/nginx")
+    except UnavailableError as error:
+        pytest.skip(f"NGINX IS NOT TESTED: {error}")
+    machines.add_image(host, name, image, 'CMD ["/program", "-c", "/nginx.conf", "-e", "stderr"]')
 
 
 def add_prometheus(machines: Machines, host: str, directory: Path) -> None:

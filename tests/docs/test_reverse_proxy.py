@@ -1,4 +1,4 @@
-"""Runs the commands of `reverse-proxy.md` with real Traefik and Prometheus, and then disturbs the hosts under load."""
+"""Runs the commands of `reverse-proxy.md` with real Traefik, nginx and Prometheus, and disturbs the hosts."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ import pytest
 from tests.docs import proxy_images
 from tests.docs.example_runner import DOCS, run_page
 from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.examples import FENCE
 from tests.docs.machines import Machines, Shell
 from tests.support.busybox import busybox_image
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -33,6 +34,10 @@ SOCKET_PIDS = (
 )
 """Prints the running processes of this host's discovery socket."""
 LAUNCH = "weave launch --share-labels traefik."
+PAGE = DOCS / "how-to" / "reverse-proxy.md"
+NGINX_CONFIG = """daemon off; master_process off; user root; pid /dev/shm/pid; error_log stderr; events {}
+http { access_log off; client_body_temp_path /dev/shm; proxy_temp_path /dev/shm; fastcgi_temp_path /dev/shm;
+uwsgi_temp_path /dev/shm; scgi_temp_path /dev/shm; SERVER }"""
 
 
 class Hosts(NamedTuple):
@@ -56,7 +61,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         proxy_images.add_traefik(machines, "host1", programs)
         proxy_images.add_prometheus(machines, "host1", programs)
         shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
-        run_page(DOCS / "how-to" / "reverse-proxy.md", shells)
+        run_page(PAGE, shells)
         yield Hosts(machines, *shells.values())
 
 
@@ -106,6 +111,19 @@ def test_no_request_fails_while_an_agent_is_killed_or_upgraded(hosts: Hosts) -> 
         wait_for_replicas(hosts, "later", "later")
     hosts.one.run("docker rm -f near")
     hosts.two.run("docker rm -f far later")
+
+
+def test_nginx_follows_a_container_to_another_host_and_address(hosts: Hosts) -> None:
+    (server,) = (text for _, language, text in FENCE.findall(PAGE.read_text()) if language == "nginx")
+    proxy_images.add_nginx(hosts.machines, "host1", "real-nginx")
+    hosts.one.run(f"cat >nginx.conf <<'END'\n{NGINX_CONFIG.replace('SERVER', server)}\nEND")
+    mounts = "-v $PWD/nginx.conf:/nginx.conf:ro -v /etc/passwd:/etc/passwd:ro -v /etc/group:/etc/group:ro"
+    hosts.one.run(f"docker run -d --name front --net=weave -p 8080:80 {mounts} real-nginx")
+    for shell, name in ((hosts.two, "far"), (hosts.one, "near")):
+        shell.run(f"docker run -d --net=weave --name web --hostname {name} nginx")
+        eventually(lambda name=name: hosts.one.run("curl -s -m 2 http://localhost:8080/host || :") == name, name)
+        shell.run("docker rm -f web")
+    hosts.one.run("docker rm -f front")
 
 
 def test_prometheus_scrapes_containers_on_both_hosts(hosts: Hosts) -> None:
