@@ -14,10 +14,12 @@ import statistics
 import tempfile
 import time
 from collections.abc import Callable
+from dataclasses import astuple
 from pathlib import Path
 
 from adapters.agent.children.handover import DISCOVERY, PersistentProcess, module_command
 from bench.figures import cpu_seconds, resident_mb
+from core.containers.description import READY, ListedContainer
 
 CONTAINERS, LABELS = 1_000, 6
 ROUNDS = 30
@@ -80,8 +82,8 @@ def _row(number: int) -> tuple[object, ...]:
     labels = [
         (f"traefik.http.routers.app{number}.key{key}", f"Host(`app{number}.example.com`)") for key in range(LABELS)
     ]
-    addresses = [("weave", f"10.32.{number >> 8}.{number & 255}/12")]
-    return f"{number:064x}", f"app{number}", "ready", addresses, labels, ["80/tcp"]
+    addresses = (("weave", f"10.32.{number >> 8}.{number & 255}/12"),)
+    return astuple(ListedContainer(f"{number:064x}", f"app{number}", READY, addresses, tuple(labels), ("80/tcp",)))
 
 
 if __name__ == "__main__":
