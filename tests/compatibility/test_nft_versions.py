@@ -113,7 +113,8 @@ def test_tables_restored_by_a_newer_nft_are_rewritten_by_the_agent(world: World)
     world.run("A", *newer, f"flush ruleset\n{FOREIGN}{saved}")
     for table in sorted(TABLES - {"weave-ports"}):
         eventually_equal(lambda table=table: world.try_to("A", "nft", "list", "table", "inet", table).returncode, 0)
-    eventually_equal(lambda: our_tables(world), TABLES - {"weave-ports"})
+    # The fixture has written `weave-ports`, so the agent restores it only if it happened to read it before the flush.
+    eventually_equal(lambda: our_tables(world) | {"weave-ports"}, TABLES)
     eventually_equal(lambda: reaches(world), True)
 
 
