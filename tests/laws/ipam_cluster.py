@@ -221,9 +221,8 @@ class Host:
         return reply.text if isinstance(reply, Ok) else f"! {reply.why}"
 
     def leases_by_address(self) -> dict[Address, str]:
-        status = self.allocator.describe()
-        assert status is not None
-        return {cidr.address: ident for ident, cidrs in status.held for cidr in cidrs}
+        leases = self.allocator.leases
+        return {cidr.address: ident for _, ident in leases.items() for cidr in leases.of(ident)}
 
     def owned_blocks(self) -> list[tuple[int, int]]:
         """Return the ranges from which this host can currently allocate."""

@@ -74,6 +74,9 @@ def churn(cluster: Cluster, rng: random.Random, steps: int = STEPS) -> None:
         for name in [name for name, due in sorted(host.timers.items()) if due <= cluster.now_ms]:
             host.fire(name)
         cluster.check_safety()
+    for host in cluster.hosts:
+        reported = {cidr.address: ident for ident, cidrs in host.allocator.describe().held for cidr in cidrs}
+        assert reported == host.leases_by_address()
 
 
 def run(seed: int, universe: str = UNIVERSE) -> Cluster:
