@@ -312,10 +312,7 @@ class Twins:
     def _learned_macs(self, host: int) -> dict[str, str]:
         """Return the MAC table that a host's eBPF programs have learned."""
         real = self.hosts[host]
-        names = {
-            int(line.split(":")[0]): line.split(":")[1].split("@")[0].strip()
-            for line in real.sh("ip", "-o", "link").stdout.splitlines()
-        }
+        names = dict(real.run(socket.if_nameindex))
         macs = real.run(lambda: real.driver._programs.macs())
         return {
             mac: f"peer {peer}" if peer else f"behind {names.get(ifindex, 'nothing')}"
