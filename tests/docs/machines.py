@@ -37,8 +37,8 @@ WEB_SERVER = "httpd -f -p 80 -h /www"
 IMAGES = {"nginx": WEB_SERVER, "nginx:alpine": WEB_SERVER, "alpine": "sh", "redis": "httpd -f -p 6379 -h /www"}
 """The images in the documentation's examples, with the command that each substitute runs."""
 SETTLED = """settled() {
-    until weave status connections | grep -q established; do sleep 0.1; done
-    while weave status dns | grep -q withheld; do sleep 0.1; done
+    until weave status connections | grep -q established; do sleep 0.3; done
+    while weave status dns | grep -q withheld; do sleep 0.3; done
 }
 """
 """A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
