@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+
 import hypothesis
 import pytest
 
@@ -14,6 +16,9 @@ fresh = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.Hea
 hypothesis.settings.register_profile("fresh", fresh)
 hypothesis.settings.register_profile("weave", fresh, derandomize=True)
 hypothesis.settings.load_profile("weave")
+
+# With the default threshold, Python scans the ten thousand collected tests over and over.
+gc.set_threshold(50_000)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
