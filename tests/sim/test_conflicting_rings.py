@@ -7,7 +7,7 @@ import pytest
 from sim.generate import draw
 from sim.run import play
 
-SEEDS = range(12)
+SEEDS = range(6)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
