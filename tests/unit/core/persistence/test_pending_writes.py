@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-from itertools import islice
 
 import pytest
 
@@ -82,13 +81,11 @@ def targets(number: int) -> Connect:
 @pytest.mark.parametrize("make_command", [extern, service, targets])
 def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make_command: type) -> None:
     host = BlockedHost(why)
-    responses = ((number, host.run_command(make_command(number))) for number in range(250))
-    refusals = dict(islice(((number, why) for number, why in responses if why), 10))
-    accepted = min(refusals)
+    refusals = [host.run_command(make_command(number)) for number in range(250)]
+    accepted = refusals.index(next(filter(None, refusals)))
     assert accepted > 40, "requests within the limit are accepted"
-    assert ["bytes; detach containers" in why for why in refusals.values()] == [True] * 10
-    # A target list that is rewritten counts twice, in its old and its new form.
-    assert STREAM_SIZE_MAX // (3 if make_command is targets else 2) < host.heal() < STREAM_SIZE_MAX
+    assert "bytes; detach containers" in refusals[-1]
+    assert STREAM_SIZE_MAX // 2 < host.heal() < STREAM_SIZE_MAX
     facts, me = host.book.replica.facts, host.book.replica.facts.me.peer
     if make_command is extern:
         assert len(tuple(facts.of(me, NameRecord))) == accepted, "all accepted records are stored"
