@@ -59,7 +59,7 @@ LINKS = {"usr/bin/python3": "python3.11", "var/run": "/run"}
 SITE = "usr/lib/python3/dist-packages"
 MODULES = (
     "adapters.agent.__main__",
-    "adapters.agent.main",
+    *(f"adapters.agent.subcommands.{name}" for name in ("agent", "doctor", "history", "setup", "stop_and_reset")),
     "adapters.docker_proxy.__main__",
     "adapters.dns_server.worker",
     "datapath.sleeve.worker",

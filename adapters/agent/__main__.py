@@ -6,34 +6,39 @@ that does not need the agent's code, and removed the password from the command l
 
 from __future__ import annotations
 
+import gc
+import pkgutil
 import sys
-from collections.abc import Callable
 
-from adapters.agent.subcommands import agent, doctor, history, setup, stop_and_reset
 from adapters.shared.command_line import Failure, print_stderr, run_program
 
-VERBS: dict[str, Callable[[list[str]], int]] = {
-    "agent": agent.agent,
-    "stop": stop_and_reset.stop,
-    "reset": stop_and_reset.reset,
-    "uninstall": stop_and_reset.uninstall,
-    "setup": setup.setup,
-    "setup-cni": setup.setup_cni,
-    "setup-podman": setup.setup_podman,
-    "doctor": doctor.doctor,
-    "at": history.at,
-    "why": history.why,
+VERBS = {
+    "agent": "adapters.agent.subcommands.agent:agent",
+    "stop": "adapters.agent.subcommands.stop_and_reset:stop",
+    "reset": "adapters.agent.subcommands.stop_and_reset:reset",
+    "uninstall": "adapters.agent.subcommands.stop_and_reset:uninstall",
+    "setup": "adapters.agent.subcommands.setup:setup",
+    "setup-cni": "adapters.agent.subcommands.setup:setup_cni",
+    "setup-podman": "adapters.agent.subcommands.setup:setup_podman",
+    "doctor": "adapters.agent.subcommands.doctor:doctor",
+    "at": "adapters.agent.subcommands.history:at",
+    "why": "adapters.agent.subcommands.history:why",
 }
+"""The handler of each subcommand. Only its module is imported, because importing the whole agent takes a second."""
 
 
 def main(args: list[str]) -> int:
     """Run a subcommand; return the exit status."""
     try:
-        return VERBS[args[0]](args[1:])
+        status: int = pkgutil.resolve_name(VERBS[args[0]])(args[1:])
     except Failure as error:
         print_stderr(str(error))
         return 1
+    return status
 
 
 if __name__ == "__main__":
-    sys.exit(run_program(lambda: main(sys.argv[1:])))
+    exit_status = run_program(lambda: main(sys.argv[1:]))
+    # Otherwise Python collects all objects before it exits, while the next agent is waiting.
+    gc.freeze()
+    sys.exit(exit_status)

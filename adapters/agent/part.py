@@ -12,15 +12,17 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from enum import Enum
-from typing import Any, NamedTuple
-
-from aiohttp import web
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from core.effects import Effect
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 
-Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+if TYPE_CHECKING:
+    # It is slow to import, and commands such as `weave stop` need this module.
+    from aiohttp import web
+
+Handler = Callable[["web.Request"], Awaitable["web.StreamResponse"]]
 Row = tuple[str, str, Handler]
 """Method, path and handler of a route."""
 

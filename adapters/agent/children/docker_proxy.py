@@ -1,7 +1,5 @@
 """Runs the Docker API proxy: opens its listeners, installs the shim, and supervises the proxy process.
 
-The shim is a program that containers mount as their entrypoint. It delays their start until their interface is ready.
-
 The listeners are opened when the agent starts, so that errors are reported immediately. The proxy process and its
 successors inherit them.
 """
@@ -21,11 +19,11 @@ from aiohttp import web
 
 from adapters.agent.children.docker_process import ORPHAN_TIMEOUT_S, DisabledProcess, DockerProcess, Sockets
 from adapters.agent.children.handover import PROXY, PersistentProcess, module_command
+from adapters.agent.children.shims import install_shims
 from adapters.agent.part import AgentPart, Audience, Entry, Route, StartError
 from adapters.shared import saved_config
 from adapters.shared.agent_process import is_alive
-from adapters.shared.atomic_file import atomic_write
-from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM_KINDS, ProxyError, remove_path, tls_contexts, tls_files
+from adapters.shared.docker.proxy import ProxyError, remove_path, tls_contexts, tls_files
 from adapters.shared.docker.tls import Tls, running_daemon
 from adapters.shared.options.docker_access import alarm_of
 from adapters.shared.options.docker_proxy import ProxyOptions
@@ -34,7 +32,6 @@ from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 
-SHIMS = Path(__file__).parents[2] / "shared/docker/shim"
 BACKLOG = 1024
 """The listen backlog, in which clients wait while no process is running. The kernel may cap it."""
 POLL_S, SETTLED_POLL_S = 0.25, 2.0
@@ -166,26 +163,6 @@ class DockerProxy(DockerProcess):
             advice = "fix this, then run 'weave upgrade --force'"
             self._problem = alarm(Problem.DOCKER_PROXY_DOWN, f"the Docker proxy is down: {error}", advice)
             self._log(LogLevel.ERROR, self._problem.text)
-
-
-def install_shims(directory: Path, *, is_waiting: bool) -> None:
-    """Copy the shims to the directory from which containers mount them. Raises: ProxyError.
-
-    Without `is_waiting`, install a variant that does not wait for the network.
-    """
-    machine = os.uname().machine
-    for kind in SHIM_KINDS:
-        source = SHIMS / f"{kind if is_waiting else NO_WAIT}-{machine}"
-        target = directory / kind / MOUNT.lstrip("/")
-        if not source.is_file():
-            raise ProxyError(f"no shim is available for {machine}: build one with adapters/shared/docker/shim/build.sh")
-        try:
-            target.parent.mkdir(parents=True, exist_ok=True)
-            # Containers may be running the mounted file, so replace it atomically, and only if it has changed.
-            if not target.exists() or target.read_bytes() != source.read_bytes():
-                atomic_write(target, source.read_bytes(), 0o755)
-        except OSError as error:
-            raise ProxyError(f"{target}: {error.strerror}") from error
 
 
 def open_listener(address: str, options: ProxyOptions) -> socket.socket:

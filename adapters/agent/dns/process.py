@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import os
 import socket
 import time
 from collections import deque
@@ -21,16 +20,16 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.agent.children.handover import NAMES, PersistentProcess, find_processes, module_command
+from adapters.agent.children.handover import NAMES, PersistentProcess, module_command
 from adapters.agent.children.supervisor import Supervisor
-from adapters.agent.dns.host_addresses import HostAddresses, host_addresses
+from adapters.agent.dns.address_check import DnsServerError
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.dns.relays import Relays
-from adapters.agent.part import AgentPart, StartError
+from adapters.agent.part import AgentPart
 from adapters.shared.clock import until_tick_s
 from adapters.shared.dns.control import WithSockets, packed, send_sockets, unpacker
 from adapters.shared.dns.resolv_conf import ResolvConf
-from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
+from adapters.shared.dns.sockets import SocketAddress, host_port_text
 from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_NO_RECURSION_ADDRESS
 from core.dns.answer_types import NETWORK_KEY_PREFIX, NameAnswers
@@ -48,9 +47,6 @@ READ_SIZE = 65_536
 UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1, 3
 """How often `resolv.conf` is reread, and how often to check whether another program took a port or removed our
 rules."""
-FREE_TRIES, FREE_WAIT_S = 10, 0.2
-"""The number of attempts to bind the listen address at startup, and the delay between them. The DNS server of a version
-0.1.0 that has just been stopped may still hold the address."""
 START_HOLD_S = 15.0
 """How long after the DNS server went down, or the agent began, the start of a container waits for it. Docker gives a
 plugin 30 s for a request."""
@@ -58,45 +54,6 @@ NAMES_PER_MESSAGE = 64
 """Small enough that the DNS server answers queries between two messages."""
 Message = memoryview | WithSockets | Mapping[str, socket.socket]
 """Encoded bytes, the sockets of a relay, or all listening sockets."""
-
-
-class DnsServerError(StartError):
-    """The DNS server cannot listen on `--dns-listen-address`; the message gives the reason."""
-
-
-def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) -> None:
-    """Check that the DNS server can listen on the address that the user gave. Blocks for up to two seconds.
-
-    Without such an address nothing is checked: the DNS server finds its addresses later, when they exist. The name
-    server of an earlier agent in `runtime` may use the address, because the new one inherits its sockets.
-
-    Raises: DnsServerError.
-    """
-    if not options.host:
-        return
-    for count in range(FREE_TRIES):
-        try:
-            for sock in open_sockets((options.host, options.port)):
-                sock.close()
-        except OSError as error:
-            where = host_port_text((options.host, options.port))
-            if _is_held_by_previous_server(options, runtime, host):
-                return
-            if count + 1 == FREE_TRIES:
-                reason = os.strerror(error.errno or 0)
-                raise DnsServerError(f"Unable to start dns server: listen {where}: {reason}") from error
-            time.sleep(FREE_WAIT_S)
-        else:
-            return
-
-
-def _is_held_by_previous_server(options: ServerOptions, runtime: Path, host: HostAddresses) -> bool:
-    # For 0.0.0.0, the DNS server has a socket for each address of the host.
-    addresses = [socket_names((address, options.port))[0] for address in host_addresses(options, host)]
-    processes = find_processes(runtime, (NAMES,))
-    for process in processes:
-        process.close()
-    return any(address in process.sockets for process in processes for address in addresses)
 
 
 class DnsServerProcess(AgentPart):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 
-from adapters.agent.children.docker_proxy import install_shims
+from adapters.agent.children.shims import install_shims
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.dns.container_resolv_conf import restored, uses_weave_dns
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from adapters.agent.dns.process import check_address
+from adapters.agent.dns.address_check import check_address
 from adapters.agent.part import StartError
 from adapters.shared.options.settings import Settings
 from adapters.shared.options.values import mtu_min

@@ -1,4 +1,4 @@
-"""Tests that commands that only query the agent import no slow modules."""
+"""Tests that commands import no slow modules that they do not need."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.agent.__main__ import VERBS as AGENT_VERBS
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 ROOT = Path(__file__).parents[4]
@@ -71,3 +72,10 @@ def test_query_commands_import_only_the_allowed_modules(
     subjects = ("device_names", "dns", "docker", "ip_range", "ipsec_rekey", "mtu", "paths", "ports")
     defaults = {"core.defaults", *(f"core.defaults.{name}" for name in subjects)}
     assert project_modules == {*defaults, *(f"adapters.{name}" for name in shared | cli_modules | packages)}
+
+
+def test_subcommands_that_only_inspect_or_clean_up_do_not_import_the_agent() -> None:
+    modules = sorted({handler.partition(":")[0] for verb, handler in AGENT_VERBS.items() if verb != "agent"})
+    program = f"import sys, adapters.agent.__main__, {', '.join(modules)}; print(*sys.modules)"
+    loaded = subprocess.check_output((sys.executable, "-c", program), text=True, timeout=SLOW_TIMEOUT_S).split()
+    assert not {"aiohttp", "core.replica"} & set(loaded)

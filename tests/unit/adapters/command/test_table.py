@@ -38,6 +38,11 @@ def test_every_handler_exists(verb: str) -> None:
     assert verb in AGENT_VERBS if handler == IN_AGENT else callable(pkgutil.resolve_name(handler))
 
 
+@pytest.mark.parametrize("verb", AGENT_VERBS)
+def test_every_handler_of_the_agent_exists(verb: str) -> None:
+    assert callable(pkgutil.resolve_name(AGENT_VERBS[verb]))
+
+
 @pytest.mark.parametrize("module", PARSERS)
 def test_every_option_that_a_command_parses_is_described(module: str) -> None:
     tree = ast.parse((ROOT / f"adapters/command/{module}.py").read_text())

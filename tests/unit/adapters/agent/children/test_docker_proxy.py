@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.children.docker_proxy import install_shims, open_listener
+from adapters.agent.children.docker_proxy import open_listener
+from adapters.agent.children.shims import install_shims
 from adapters.shared.docker.proxy import ProxyError
 from tests.unit.adapters.agent.children.docker_launch import LIMIT_S, Launch
 from tests.unit.adapters.docker_proxy.proxy_options import OPTIONS

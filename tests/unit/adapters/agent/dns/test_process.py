@@ -15,8 +15,9 @@ from dnslib import DNSRecord
 
 from adapters.agent.children.handover import stop_processes
 from adapters.agent.dns import process
+from adapters.agent.dns.address_check import DnsServerError, check_address
 from adapters.agent.dns.listeners import Listeners
-from adapters.agent.dns.process import DnsServerError, DnsServerProcess, check_address
+from adapters.agent.dns.process import DnsServerProcess
 from adapters.shared.agent_process import is_alive
 from adapters.shared.options.dns import ServerOptions
 from core.effects import ServeNames
@@ -239,7 +240,7 @@ def test_address_held_by_the_previous_agents_dns_server_is_not_a_conflict(tmp_pa
 
 
 def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("adapters.agent.dns.process.FREE_WAIT_S", 0.001)
+    monkeypatch.setattr("adapters.agent.dns.address_check.FREE_WAIT_S", 0.001)
     options = free_options()
     check_address(options, tmp_path, host_addresses)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as holder:

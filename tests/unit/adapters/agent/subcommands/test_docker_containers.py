@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.children.docker_proxy import install_shims
+from adapters.agent.children.shims import install_shims
 from adapters.agent.subcommands.docker_containers import release, restore_dns_servers
 from adapters.shared.dns.container_resolv_conf import pointed, servers_of
 from adapters.shared.docker.etc_hosts import hosts_text

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.children.docker_proxy import SHIMS as SHIM
+from adapters.agent.children.shims import SHIMS as SHIM
 from adapters.shared.docker.proxy import SHIM_KINDS as KINDS
 
 MACHINES = {"x86_64": 62, "aarch64": 183}
