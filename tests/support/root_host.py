@@ -14,27 +14,29 @@ from tests.support.machine import Machine
 CHECKOUT = Path(__file__).parents[2]
 PRODUCT = "/opt/weavenet"
 """The mount point of the checkout on a host."""
+BYTECODE = "/var/cache/python"
+"""The mount point of the bytecode that all hosts with the same root share. Compiling it takes ten seconds."""
 PATHS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
 ENVIRONMENT = {
     "HOME": "/root",
     "LC_ALL": "C.UTF-8",
     "PATH": PATHS,
     "PYTHONPATH": PRODUCT,
-    # Each host compiles its own bytecode, because the checkout and the packages are mounted read-only.
-    "PYTHONPYCACHEPREFIX": "/var/lib/python-cache",
+    # The checkout and the packages are mounted read-only.
+    "PYTHONPYCACHEPREFIX": BYTECODE,
     # There is no registry.
     "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1",
 }
 SETUP = f"""
 set -u
-root=$1 packages=$2 checkout=$3 name=$4 memory=$5 disk=$6
+root=$1 packages=$2 checkout=$3 name=$4 memory=$5 disk=$6 bytecode=$7
 mount -t tmpfs none $memory
 mkdir $memory/upper $memory/work $memory/root
 r=$memory/root
 mount -t overlay overlay -o lowerdir=$root,upperdir=$memory/upper,workdir=$memory/work $r
 # Debian's Python looks for packages here by itself.
 site=$r/usr/local/lib/$(readlink $r/usr/bin/python3)/dist-packages
-mkdir -p $r/proc $r/sys $r/dev $r/run $r/tmp $r/old $r{PRODUCT} $site $r/usr/local/bin
+mkdir -p $r/proc $r/sys $r/dev $r/run $r/tmp $r/old $r{PRODUCT} $site $r/usr/local/bin $r{BYTECODE} $bytecode
 mount -t proc proc $r/proc
 mount -t sysfs sysfs $r/sys
 mount --rbind /sys/fs/cgroup $r/sys/fs/cgroup
@@ -44,6 +46,7 @@ for path in run tmp var/lib; do mount -t tmpfs none $r/$path; done
 [ -z "$disk" ] || mount --bind $disk $r/var/lib
 mount --bind -o ro $checkout $r{PRODUCT}
 mount --bind -o ro $packages $site
+mount --bind $bytecode $r{BYTECODE}
 {other_docker.mount_command("$r")}
 mkdir $r/run/netns
 hostname $name
@@ -74,5 +77,5 @@ class RootHost(Machine):
     ) -> None:
         """Boot the host. `directory` is an empty mount point; `disk` holds a /var/lib that outlives the host."""
         super().__init__(name, ("-i", *(f"{variable}={value}" for variable, value in ENVIRONMENT.items())))
-        args = (root, packages, checkout, name, directory, disk or "")
+        args = (root, packages, checkout, name, directory, disk or "", CHECKOUT / "build/bytecode" / root.name)
         self._power_on(SETUP, *args, init=INIT, wrapper=("nsenter", f"--net=/run/netns/{name}"))
