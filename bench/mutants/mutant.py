@@ -102,7 +102,7 @@ def plant(mutant: Mutant | None, directory: Path, root: Path = ROOT) -> None:
     """Copy the code at `root` to a directory, and apply the mutant if one is given. Raises: Outdated."""
     texts = [] if mutant is None else list(changed(mutant, root))
     for package in PACKAGES:
-        shutil.copytree(root / package, directory / package, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(root / package, directory / package)
     for path, text in texts:
         (directory / path).write_text(text, "utf-8")
 

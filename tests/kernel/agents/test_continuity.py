@@ -161,7 +161,7 @@ def test_upgrade_to_a_broken_version_keeps_the_old_agent_running(lab: Lab, tmp_p
 def other_version(location: Path) -> Path:
     """Return a copy of the code that reports a different version."""
     for package in ("adapters", "core", "crdt", "datapath"):
-        shutil.copytree(ROOT / package, location / package, ignore=shutil.ignore_patterns("__pycache__"))
+        shutil.copytree(ROOT / package, location / package)
     source = location / "core/version.py"
     text = source.read_text()
     source.write_text(text.replace(f'VERSION = "{VERSION}"', f'VERSION = "{OTHER_VERSION}"'))
