@@ -124,6 +124,8 @@ class _Search:
         # Drop the scenario's expectations, whose failures would mask the violation.
         self.accepts(replace(self.best, expect=()))
         self.is_consistent = is_consistent(self.best)
+        # Otherwise every candidate that passes would run until the original end, long after the violation.
+        self._until()
         before = None
         while before != self.best:
             before = self.best
