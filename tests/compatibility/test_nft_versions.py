@@ -23,7 +23,7 @@ from tests.support.waiting import eventually_equal
 UNTESTED = "OTHER VERSIONS OF NFT ARE NOT TESTED"
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"{UNTESTED}: {WHY_NOT}")
-TEXT = lab_file(f"wnnv{os.getpid()}", "AB", launch=None, containers=("A.one", "B.two"))
+TEXT = lab_file(f"wnnv{os.getpid()}", "AB", launch=None, containers=("A.one", "A.published", "B.two"))
 LAUNCH = ("launch", "--password", "correct horse", "--resolv-conf", "/dev/null", "--docker-api=")
 FOREIGN = """
 table inet theirs {
@@ -74,11 +74,12 @@ def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
         world.weave("B", *LAUNCH, "--name", "7e:00:00:00:00:02")
         world.weave("A", *LAUNCH, "--name", "7e:00:00:00:00:01", lab.address("B", "A"))
         lab.attach("A", "one")
+        lab.attach("A", "published")
         lab.attach("B", "two")
         world.weave("A", "expose")
         export_service(world)
         world.weave("A", "policy", "apply", str(policy))
-        published = Listener("tcp", "", 8081, ((world.address("A.one"), 80),))
+        published = Listener("tcp", "", 8081, ((world.address("A.published"), 80),))
         run_in(world.path("A"), lambda: PortsTable("weave").ensure((published,)))
         yield world
 
@@ -109,12 +110,13 @@ def test_older_nft_versions_can_list_a_ruleset_with_our_tables(world: World) -> 
 
 def test_tables_restored_by_a_newer_nft_are_rewritten_by_the_agent(world: World) -> None:
     newer = nft_of("trixie")
+    # While that container is attached, the agent restores `weave-ports` if it has read the fixture's table by now.
+    world.weave("A", "detach", world.path("A.published"))
     saved = "".join(world.run("A", *newer, "list", "table", "inet", name) for name in sorted(TABLES - {"weave-ports"}))
     world.run("A", *newer, f"flush ruleset\n{FOREIGN}{saved}")
     for table in sorted(TABLES - {"weave-ports"}):
         eventually_equal(lambda table=table: world.try_to("A", "nft", "list", "table", "inet", table).returncode, 0)
-    # The fixture has written `weave-ports`, so the agent restores it only if it happened to read it before the flush.
-    eventually_equal(lambda: our_tables(world) | {"weave-ports"}, TABLES)
+    eventually_equal(lambda: our_tables(world), TABLES - {"weave-ports"})
     eventually_equal(lambda: reaches(world), True)
 
 
