@@ -119,11 +119,14 @@ def test_nginx_follows_a_container_to_another_host_and_address(hosts: Hosts) -> 
     hosts.one.run(f"cat >nginx.conf <<'END'\n{NGINX_CONFIG.replace('SERVER', server)}\nEND")
     mounts = "-v $PWD/nginx.conf:/nginx.conf:ro -v /etc/passwd:/etc/passwd:ro -v /etc/group:/etc/group:ro"
     hosts.one.run(f"docker run -d --name front --net=weave -p 8080:80 {mounts} real-nginx")
+    addresses = set()
     for shell, name in ((hosts.two, "far"), (hosts.one, "near")):
         shell.run(f"docker run -d --net=weave --name web --hostname {name} nginx")
+        addresses.add(shell.run("docker inspect -f '{{.NetworkSettings.Networks.weave.IPAddress}}' web"))
         eventually(lambda name=name: hosts.one.run("curl -s -m 2 http://localhost:8080/host || :") == name, name)
         shell.run("docker rm -f web")
     hosts.one.run("docker rm -f front")
+    assert len(addresses) == 2
 
 
 def test_prometheus_scrapes_containers_on_both_hosts(hosts: Hosts) -> None:
