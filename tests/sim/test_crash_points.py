@@ -70,4 +70,6 @@ def test_crash_points_detect_a_response_sent_before_its_write_is_durable() -> No
             self._context.emit(self._waiting.popleft()[1])
 
     with patch.object(PendingWrites, "_release", release_early):
-        assert any(play(case).violation for case in crash_points(SCENARIO, B))
+        cases = list(crash_points(SCENARIO, B))
+        # Neighbouring crash points tend to fail together, so strides find one sooner.
+        assert any(play(case).violation for first in range(5) for case in cases[first::5])
