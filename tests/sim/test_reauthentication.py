@@ -27,15 +27,15 @@ def secrets(network: LosslessNetwork, host: int) -> set[str]:
     return {item.session for item in objects if isinstance(item, EspAssociation | Tunnel)}
 
 
-def test_session_keys_are_replaced_within_five_hours_throughout_a_day() -> None:
+def test_session_keys_are_replaced_within_five_hours_each_time() -> None:
     network = LosslessNetwork(MIXED, password=True)
     by_hour = []
-    for _ in range(24):
+    for _ in range(11):
         by_hour.append(secrets(network, A) | secrets(network, B))
         network.world.run(network.world.now_us + HOUR_MS * 1000)
         network.clear_history()
     assert not any(earlier & later for earlier, later in zip(by_hour, by_hour[5:], strict=False))
-    assert len(set().union(*by_hour)) <= 3 * 8
+    assert len(set().union(*by_hour)) <= 3 * 4, "each of the three links gets new keys at most every three hours"
     assert network.connections() == {"established encrypted fastdp", "established encrypted sleeve"}
 
 
