@@ -6,7 +6,6 @@ import json
 import re
 import shutil
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -76,22 +75,24 @@ def reinstall(host: SystemdHost) -> None:
     run(host, "systemctl", "enable", "--now", "weave")
 
 
-RESTARTS: tuple[Callable[[SystemdHost], None], ...] = (stop_and_resume, crash, reboot, upgrade, reinstall)
+ALL_RESTARTS = (stop_and_resume, crash, reboot, upgrade, reinstall)
 SOURCES = {
-    "--password": ("--password", PASSWORD, PEER),
-    "--secure": ("--secure",),
-    "--join": ("--join", TOKEN),
-    "defaults file": (PEER,),
+    "--password": (("--password", PASSWORD, PEER), (stop_and_resume, reboot)),
+    "--secure": (("--secure",), (stop_and_resume, reboot)),
+    "--join": (("--join", TOKEN), ALL_RESTARTS),
+    "defaults file": ((PEER,), ALL_RESTARTS),
 }
+"""The arguments and the restarts of each source. The three options save their key in the same way."""
 
 
 @pytest.mark.parametrize("source", SOURCES)
-def test_every_source_of_a_password_survives_every_kind_of_restart(host: SystemdHost, source: str) -> None:
+def test_every_source_of_a_password_survives_restarts(host: SystemdHost, source: str) -> None:
+    args, restarts = SOURCES[source]
     if source == "defaults file":
         write_defaults(host, f"WEAVE_PASSWORD='{PASSWORD}'\n")
-    printed = launch(host, *NO_DOCKER, "--nickname", "shop", *SOURCES[source], env=("WEAVE_MTU=1300",))
+    printed = launch(host, *NO_DOCKER, "--nickname", "shop", *args, env=("WEAVE_MTU=1300",))
     password = decode(printed.split()[-1])[0] if source == "--secure" else PASSWORD
-    for restart in RESTARTS:
+    for restart in restarts:
         restart(host)
         router = report(host)
         assert (router["Encryption"], router["NickName"]) == (True, "shop"), restart.__name__
