@@ -53,7 +53,6 @@ LONG = (
     "tests/docs/test_readme.py",
     "tests/docs/test_reverse_proxy.py",
     "tests/kernel/agents/test_continuity.py",
-    "tests/kernel/agents/test_continuity_etcd.py",
     "tests/kernel/agents/test_dns.py",
     "tests/kernel/agents/test_services.py",
     "tests/kernel/agents/test_weave_command.py",
