@@ -338,6 +338,23 @@ def test_pod_lookup_times_out_if_the_api_server_is_slow(monkeypatch: pytest.Monk
     with_harness(scenario)
 
 
+async def fail_to_list_pods_for_a_while(harness: NodeHarness, expired_event: dict[str, Any]) -> None:
+    server = harness.server
+
+    async def next_request(*, is_watch: bool) -> None:
+        server.requests.clear()
+        await harness.until(
+            lambda: any("/pods?" in item and ("watch=" in item) == is_watch for item in server.requests)
+        )
+
+    pods = server.lists.pop("pods")
+    await server.send_events("pods", expired_event)
+    await next_request(is_watch=False)
+    server._changes["pods"].clear()
+    server.lists["pods"] = pods
+    await next_request(is_watch=True)
+
+
 def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
     async def scenario(harness: NodeHarness) -> None:
         await harness.server.wait_for_watch("nodes")
@@ -349,8 +366,7 @@ def test_watch_recovers_from_410_gone_and_ignores_a_stale_list() -> None:
         await harness.server.send_events("nodes", expired_event)
         await harness.until(lambda: any("older data" in note for note in harness.log))
         assert len(harness.lists) == 1
-        for pods in ("the pods cannot be listed", ""):
-            harness.agent._set_error("pods", pods)
+        await fail_to_list_pods_for_a_while(harness, expired_event)
         assert "INFO the API server answers again" not in harness.log, "the nodes are still missing"
         lists["metadata"] = {**now, "resourceVersion": "900"}
         harness.server._changes["nodes"].clear()
