@@ -20,8 +20,8 @@ from datapath.bpf.programs import Programs
 from tests.support.labs import consensus, lab_file
 
 LAB = lab_file(f"wns{os.getpid()}", "AB", launch=consensus(2), containers=("A.a1", "B.b1"))
-GUEST_TIMEOUT_S = 240.0
-"""On a busy machine, a guest runs about twenty times slower than the host."""
+GUEST_TIMEOUT_S = 480.0
+"""On a busy machine, two agents in a guest can take over three minutes to load their eBPF programs."""
 
 
 def log(line: str) -> None:

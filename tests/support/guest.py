@@ -28,8 +28,8 @@ HERE = Path(__file__).parent
 LINUX, UML_MODULES = "usr/bin/linux.uml", "usr/lib/uml/modules"
 INSTALLED = Path("/")
 """The root under which the `user-mode-linux` package is installed. Other versions may be unpacked elsewhere."""
-SILENCE_MAX_S = 300
-"""Scripts print a line after each step. A step takes seconds, or a minute alongside twenty busy processes."""
+SILENCE_MAX_S = 600
+"""Scripts print a line after each step. A step takes seconds, or minutes on a busy machine."""
 BOOT_SILENCE_MAX_S = 120
 """The same limit before the script starts. A boot takes seconds."""
 BOOTS_MAX = 3
