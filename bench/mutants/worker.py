@@ -16,8 +16,8 @@ from types import FrameType
 
 from sim.run import run_seed
 
-SEED_CPU_MAX_S = 10.0
-"""Far more than a seed normally takes."""
+SEED_CPU_MAX_S = 120.0
+"""Ends infinite loops. The longest seeds take over ten seconds, and one that is cut short counts as a detection."""
 MEMORY_MAX = 2 << 30
 """In bytes. A mutant that allocates without bound must not exhaust the machine's memory."""
 
