@@ -6,7 +6,7 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.effects import Answer
-from core.events import AttachRequested, CommandReceived, KernelChanged, Leave, TimerFired
+from core.events import AttachRequested, CommandReceived, DetachRequested, KernelChanged, Leave, TimerFired
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.nat_objects import BridgeAddress, NatRules
@@ -73,6 +73,16 @@ def test_hide_removes_address_nat_rules_and_dns_name_and_is_idempotent() -> None
     assert host.hide("10.2.1.5/24") == "10.2.1.5/24"
     assert host.hide("10.2.1.5/24") == "10.2.1.5/24"
     assert (host.addresses(), host.nat_rules(), host.unmasked(), host.held()) == ([], None, [], [])
+
+
+def test_hidden_address_stays_allocated_until_the_kernel_has_removed_it() -> None:
+    host = Host()
+    host.expose()
+    effects = host.book.happens(DetachRequested(RequestId(9), *EXPOSED, ()))
+    assert (of(effects, Answer), host.held()) == ([], ["10.32.0.1/24"])
+    host.process(effects)
+    host.settle()
+    assert (host.addresses(), host.held()) == ([], [])
 
 
 def test_repeated_expose_adds_another_dns_name() -> None:

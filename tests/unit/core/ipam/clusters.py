@@ -32,3 +32,12 @@ def lookup(host: Host, ident: str, subnet: str = "") -> str | None:
 def fill(host: Host, count: int, subnet: str = "") -> None:
     for index in range(count):
         host.allocate(f"fill{index}", subnet)
+
+
+def tell(source: Host, destination: Host, *, about: Host | None = None) -> None:
+    """Deliver the packets in flight and one fact stream, by default that of the source, but no other gossip."""
+    source.commit()
+    source.cluster.share(source, destination, (about or source).origin)
+    while source.cluster.packets:
+        source.cluster.deliver(0)
+    destination.commit()

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from core.config import SeedMode
 from core.events import ContainerGone
-from core.facts.keys import node_key
+from core.facts.keys import fence_key, node_key
 from core.facts.types import FenceRecord, NodeRecord, RetiredRecord, TakeoverRecord, put
 from core.ipam.address_range import hosts_of
 from core.protocol.messages import SpaceAsk
-from core.types import address_of, subnet_of
+from core.types import PeerName, address_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host
+from tests.unit.core.ipam.clusters import tell
 from tests.unit.core.ipam.removal.rmpeer import remove, request_removal, three_hosts
 
 
@@ -150,6 +152,63 @@ def test_grant_arriving_after_the_fence_cannot_be_used_by_its_receiver() -> None
     assert h2.reply(late) is None
     assert all(hi <= address_of("10.32.0.48") for _, hi in h2.owned_blocks() if hi > address_of("10.32.0.40"))
     cluster.check_safety()
+
+
+def fenced_for(voter: Host, target: Host) -> str | None:
+    """Return the remover to which a voter has given its fence."""
+    fence = voter.context.facts.get(voter.name, fence_key(target.name), FenceRecord)
+    return fence and fence.taker
+
+
+def test_voter_grants_no_addresses_to_a_fenced_peer() -> None:
+    cluster, h1, h2, dead = three_hosts()
+    cluster.partition(dead)
+    request_removal(h1, "h3")
+    tell(h1, h2)
+    before = h2.owned_blocks()
+    h2.do(lambda: h2.allocator.received(dead.name, SpaceAsk(*hosts_of(subnet_of("10.32.0.0/26")), False)))
+    assert (fenced_for(h2, dead), h2.owned_blocks()) == (h1.name, before)
+
+
+def test_voter_keeps_its_fence_for_the_first_remover() -> None:
+    cluster = Cluster(4)
+    cluster.settle()
+    h1, h2, voter, dead = cluster.hosts
+    dead.is_up = False
+    for remover in (h1, h2):
+        request_removal(remover, "h4")
+        tell(remover, voter)
+        assert fenced_for(voter, dead) == h1.name
+
+
+def test_voter_gives_no_fence_until_the_remover_asks_every_host_that_it_knows() -> None:
+    founders = tuple(PeerName(f"0{number}:00:00:00:00:00") for number in (1, 2, 3))
+    cluster = Cluster(4, mode=SeedMode("seed", founders))
+    h1, voter, dead, newcomer = cluster.hosts
+    cluster.partition(newcomer)
+    cluster.settle()
+    cluster.heal()
+    dead.is_up = False
+    tell(newcomer, voter)
+    request_removal(h1, "h3")
+    tell(h1, voter)
+    assert fenced_for(voter, dead) is None
+    tell(newcomer, h1)
+    tell(h1, voter)
+    assert fenced_for(voter, dead) == h1.name
+
+
+def test_takeover_waits_for_the_facts_of_the_dead_peer_that_a_voter_holds() -> None:
+    _, h1, h2, dead = three_hosts()
+    dead.allocate("last")
+    tell(dead, h2)
+    dead.is_up = False
+    request = request_removal(h1, "h3")
+    tell(h1, h2)
+    tell(h2, h1)
+    assert (fenced_for(h2, dead), h1.reply(request)) == (h1.name, None)
+    tell(h2, h1, about=dead)
+    assert h1.reply(request) == "16 IPs taken over from h3"
 
 
 def test_two_hosts_that_remove_one_peer_do_not_both_succeed() -> None:
