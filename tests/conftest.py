@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import gc
-from pathlib import Path
 
 import hypothesis
 import pytest
 
 from tests.support import other_docker
-from tests.targets import LONG, TARGETS, has_tests_of, target_of
+from tests.targets import LONG, TARGETS, target_of
 
 # How long an example takes depends on the machine's load more than on the code. A run must be repeatable, so the
 # examples are fixed; `pytest --hypothesis-profile=fresh` draws new ones.
@@ -28,14 +27,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure() -> None:
     other_docker.put_on_path()
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Do not import the files of other targets, except in `make test`, which thereby checks the imports of all."""
-    target = config.getoption("target")
-    if target in (None, "test") or not collection_path.match("test_*.py"):
-        return None
-    return None if has_tests_of(target, collection_path.relative_to(config.rootpath).as_posix()) else True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

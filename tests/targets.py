@@ -72,11 +72,6 @@ LONG = (
 """The slowest files of each target. They start first, because one that started last would keep running alone."""
 
 
-def has_tests_of(target: str, file: str) -> bool:
-    """Return whether a file may have tests that a target runs."""
-    return target_of(file) == target or any(prefix.startswith(f"{file}::") for prefix in TARGETS[target])
-
-
 def target_of(node_id: str) -> str:
     """Return the target that runs a test."""
     matches = (

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.summary import summarize
-from tests.targets import LONG, TARGETS, has_tests_of, target_of
+from tests.targets import LONG, TARGETS, target_of
 
 ROOT = Path(__file__).parents[2]
 PREFIXES = [prefix for prefixes in TARGETS.values() for prefix in prefixes]
@@ -53,11 +53,6 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
 )
 def test_longest_matching_prefix_selects_the_make_target(node_id: str, target: str) -> None:
     assert target_of(node_id) == target
-
-
-@pytest.mark.parametrize("target", TARGETS)
-def test_the_file_of_every_listed_test_is_collected(target: str) -> None:
-    assert all(has_tests_of(target, prefix.partition("::")[0]) for prefix in TARGETS[target])
 
 
 def run_sample(directory: Path, *options: str) -> tuple[str, bool]:
