@@ -34,10 +34,9 @@ def fill(host: Host, count: int, subnet: str = "") -> None:
         host.allocate(f"fill{index}", subnet)
 
 
-def tell(source: Host, destination: Host, *, about: Host | None = None) -> None:
-    """Deliver the packets in flight and one fact stream, by default that of the source, but no other gossip."""
+def deliver_stream(source: Host, destination: Host, *, about: Host | None = None) -> None:
+    """Deliver only one fact stream to the destination, by default the source's own."""
     source.commit()
     source.cluster.share(source, destination, (about or source).origin)
-    while source.cluster.packets:
-        source.cluster.deliver(0)
+    source.cluster.deliver(len(source.cluster.packets) - 1)
     destination.commit()

@@ -6,7 +6,7 @@ from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.types import address_of, cidr_of
 from tests.laws.ipam_cluster import Cluster, Host
-from tests.unit.core.ipam.clusters import committed_reply, tell
+from tests.unit.core.ipam.clusters import committed_reply, deliver_stream
 
 
 def adopt_first_incarnation(host: Host) -> None:
@@ -45,8 +45,8 @@ def test_a_new_incarnation_keeps_a_grant_that_its_receiver_has_not_confirmed() -
     h1, h2, h3 = cluster.hosts
     request = h2.claim("b", "10.32.0.10/26")
     cluster.deliver(0)
-    tell(h1, h2)
-    tell(h1, h3)
+    deliver_stream(h1, h2)
+    deliver_stream(h1, h3)
     assert h2.reply(request) == ""
     cluster.partition(h2)
     h1.wipe()

@@ -10,7 +10,7 @@ from core.ipam.address_range import hosts_of
 from core.protocol.messages import SpaceAsk
 from core.types import PeerName, address_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host
-from tests.unit.core.ipam.clusters import tell
+from tests.unit.core.ipam.clusters import deliver_stream
 from tests.unit.core.ipam.removal.rmpeer import remove, request_removal, three_hosts
 
 
@@ -164,7 +164,7 @@ def test_voter_grants_no_addresses_to_a_fenced_peer() -> None:
     cluster, h1, h2, dead = three_hosts()
     cluster.partition(dead)
     request_removal(h1, "h3")
-    tell(h1, h2)
+    deliver_stream(h1, h2)
     before = h2.owned_blocks()
     h2.do(lambda: h2.allocator.received(dead.name, SpaceAsk(*hosts_of(subnet_of("10.32.0.0/26")), False)))
     assert (fenced_for(h2, dead), h2.owned_blocks()) == (h1.name, before)
@@ -177,7 +177,7 @@ def test_voter_keeps_its_fence_for_the_first_remover() -> None:
     dead.is_up = False
     for remover in (h1, h2):
         request_removal(remover, "h4")
-        tell(remover, voter)
+        deliver_stream(remover, voter)
         assert fenced_for(voter, dead) == h1.name
 
 
@@ -189,25 +189,25 @@ def test_voter_gives_no_fence_until_the_remover_asks_every_host_that_it_knows() 
     cluster.settle()
     cluster.heal()
     dead.is_up = False
-    tell(newcomer, voter)
+    deliver_stream(newcomer, voter)
     request_removal(h1, "h3")
-    tell(h1, voter)
+    deliver_stream(h1, voter)
     assert fenced_for(voter, dead) is None
-    tell(newcomer, h1)
-    tell(h1, voter)
+    deliver_stream(newcomer, h1)
+    deliver_stream(h1, voter)
     assert fenced_for(voter, dead) == h1.name
 
 
 def test_takeover_waits_for_the_facts_of_the_dead_peer_that_a_voter_holds() -> None:
     _, h1, h2, dead = three_hosts()
     dead.allocate("last")
-    tell(dead, h2)
+    deliver_stream(dead, h2)
     dead.is_up = False
     request = request_removal(h1, "h3")
-    tell(h1, h2)
-    tell(h2, h1)
+    deliver_stream(h1, h2)
+    deliver_stream(h2, h1)
     assert (fenced_for(h2, dead), h1.reply(request)) == (h1.name, None)
-    tell(h2, h1, about=dead)
+    deliver_stream(h2, h1, about=dead)
     assert h1.reply(request) == "16 IPs taken over from h3"
 
 

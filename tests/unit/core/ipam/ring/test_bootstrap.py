@@ -16,6 +16,7 @@ from crdt.fact import Origin
 from crdt.store import Store
 from crdt.stream import Stream
 from tests.laws.ipam_cluster import Cluster, Host
+from tests.unit.core.ipam.clusters import deliver_stream
 from tests.unit.core.playbook import HIGH, ME, Playbook, config, of
 
 
@@ -92,14 +93,6 @@ def test_rival_proposers_agree_after_a_partition() -> None:
     cluster.settle()
     cluster.check_safety()
     assert [len(host.leases_by_address()) for host in cluster] == [1, 1, 1, 1]
-
-
-def deliver_stream(source: Host, destination: Host) -> None:
-    """Deliver only the source's own fact stream to the destination."""
-    source.commit()
-    source.cluster.share(source, destination, source.origin)
-    source.cluster.deliver(len(source.cluster.packets) - 1)
-    destination.commit()
 
 
 def test_value_accepted_by_a_quorum_survives_the_loss_of_its_proposer() -> None:
