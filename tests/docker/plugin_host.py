@@ -18,11 +18,11 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 
-def plugin_lab(name: str, directories: dict[str, Path], dns_address: str) -> str:
+def plugin_lab(name: str, directories: dict[str, Path]) -> str:
     """Return a lab file of two hosts whose agents serve the plugin to the daemon in each host's directory."""
     hosts = {}
     for host, root in directories.items():
-        launch = ("--docker-api", f"unix://{root}/docker.sock", "--dns-listen-address", dns_address)
+        launch = ("--docker-api", f"unix://{root}/docker.sock", "--dns-listen-address", "0.0.0.0")
         launch += ("--plugin-socket", f"{root}/run/plugins/weave.sock")
         launch += ("--plugin-mesh-socket", f"{root}/run/plugins/weavemesh.sock")
         hosts[host] = HostTable(launch=launch)

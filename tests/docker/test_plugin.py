@@ -27,7 +27,7 @@ from tests.support.waiting import eventually
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[PluginHost, PluginHost]]:
     work_dirs = {host: tmp_path_factory.mktemp(host) for host in "AB"}
-    text = plugin_lab(f"{NAME}g", work_dirs, "0.0.0.0")
+    text = plugin_lab(f"{NAME}g", work_dirs)
     # The agents start first and wait for the daemons.
     with quiet_lab(text) as lab:
         daemons = [PluginHost(lab, host, work_dir) for host, work_dir in work_dirs.items()]
