@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import asdict
 
+from adapters.agent.doctor.host_checks import effective_settings
 from adapters.agent.wiring import host
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.last_launch import last_settings
@@ -18,8 +19,6 @@ SAME_CHECK_MAX = 10
 
 def doctor(args: list[str]) -> int:
     """Print the problems, or with `--json` all findings; return 1 if a check failed."""
-    from adapters.agent.doctor.host_checks import effective_settings
-
     # The doctor and a running agent both check the permissions of /etc/default/weave.
     findings = list(dict.fromkeys(host.diagnose_host(effective_settings(last_settings()))))
     print(
