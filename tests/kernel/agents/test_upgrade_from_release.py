@@ -15,7 +15,7 @@ from core.formats.recording import Recording
 from core.version import VERSION
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
-from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, released_weave
+from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -24,7 +24,7 @@ NAME = f"wnur{os.getpid()}"
 PASSWORDS = {"fastdp": "", "sleeve": "correct horse battery"}
 
 
-@pytest.fixture(scope="module", params=[VERSION_0_6_0, VERSION_0_7_0])
+@pytest.fixture(scope="module", params=[VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0])
 def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     return released_weave(request.param, tmp_path_factory.mktemp("release"))
 
