@@ -35,7 +35,7 @@ AHEAD_SIZE_MAX = 64 * 1024
 LEAVE_S = 0.5
 """How long input is drained before a connection is closed (lingering close), as in Go's HTTP server."""
 LOOK_S = 1.0
-"""The interval between checks of whether a half-closed client has disconnected."""
+"""The interval between checks of whether the other side of a half-closed connection has disconnected."""
 REASONS = {400: "Bad Request", 404: "Not Found", 413: "Request Entity Too Large", 500: "Internal Server Error"}
 REASONS |= {409: "Conflict", 502: "Bad Gateway", 503: "Service Unavailable"}
 
@@ -238,17 +238,19 @@ class Relay:
             await self._client.send(response.head.with_length(len(after)) + after)
 
     async def _relay_raw(self) -> None:
-        """Copy bytes in both directions until both sides have half-closed, or the client has disconnected.
+        """Copy bytes in both directions until both sides have half-closed, or one of them has disconnected.
 
-        The daemon keeps streaming to a half-closed client, and may never close its own side.
+        The daemon keeps streaming to a half-closed client, and may never close its own side. Nor may a client:
+        docker-py leaves the connection of a finished stream to the garbage collector.
         """
         assert self._daemon is not None, "connected before"
         upload = asyncio.ensure_future(self._copy_raw(self._client, self._daemon))
         download = asyncio.ensure_future(self._copy_raw(self._daemon, self._client))
         pending = [upload, download]
+        sources = {upload: self._client, download: self._daemon}
         try:
-            while pending and not (upload.done() and self._client.is_gone):
-                pause_s = LOOK_S if upload.done() else None
+            while pending and not any(task.done() and source.is_gone for task, source in sources.items()):
+                pause_s = LOOK_S if len(pending) == 1 else None
                 done, _ = await asyncio.wait(pending, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()

@@ -164,17 +164,20 @@ def test_hijacked_connection_is_bidirectional_and_supports_half_close(raw_respon
     run(test)
 
 
-def test_relay_exits_on_client_close_even_if_the_daemon_keeps_its_side_open() -> None:
+@pytest.mark.parametrize("is_client_first", [True, False])
+def test_hijacked_connection_ends_when_one_side_closes_although_the_other_stays_open(is_client_first: bool) -> None:
     async def test(sockets: RelaySockets) -> None:
         response = b"HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
         await sockets.send(sockets.client, UPGRADE)
         await sockets.expect(sockets.daemon, UPGRADE)
         await sockets.send(sockets.daemon, response)
         await sockets.expect(sockets.client, response)
-        sockets.client.shutdown(socket.SHUT_WR)
-        await sockets.expect_eof(sockets.daemon)
-        assert not sockets.done.done()
-        sockets.client.close()
+        closing, other = (sockets.client, sockets.daemon) if is_client_first else (sockets.daemon, sockets.client)
+        closing.shutdown(socket.SHUT_WR)
+        await sockets.expect_eof(other)
+        await sockets.send(other, b"still")
+        await sockets.expect(closing, b"still")
+        closing.close()
         await sockets.done
 
     run(test)
