@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import re
@@ -37,6 +38,8 @@ def client(docker: Proxied) -> Iterator[docker_py.DockerClient]:
     docker_client = docker_py.DockerClient(docker.proxy, timeout=int(TIMEOUT_S), version="auto")
     yield docker_client
     docker_client.close()
+    # docker-py leaves the connections of streams to the garbage collector. They would keep a replaced proxy running.
+    gc.collect()
 
 
 def test_docker_py_runs_containers_on_the_network(client: docker_py.DockerClient) -> None:
@@ -60,10 +63,6 @@ def test_docker_py_attaches_to_raw_and_multiplexed_streams(client: docker_py.Doc
         container.start()
         stream._sock.sendall(b"hello\n")
         output = b"".join(iter(lambda stream=stream: stream.read(4096), b""))
-        # docker-py leaves the connection open until it is garbage-collected, and the proxy would keep serving it.
-        connection = stream._sock
-        stream.close()
-        connection.close()
         assert b"got hello" in output
         # Without a TTY, each frame has a header with its stream type and size.
         assert (b"\x02\x00\x00\x00\x00\x00\x00\x04bad\n" in output) == (not tty)
