@@ -13,7 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from tests.kubernetes.cluster_world import DEBIAN_PLUGINS, HEAD, NODES, PODS, Cluster, has_condition
+from tests.kubernetes.cluster_world import DEBIAN_PLUGINS, HEAD, PODS, Cluster, has_condition
 from tests.kubernetes.pods import Pod, namespace_of
 from tests.support.namespace_machine import eventually
 
@@ -44,7 +44,7 @@ class NetworkedCluster(Cluster):
         """Install weavenet as documented, and wait until all nodes are ready."""
         self.kubectl("apply", "--warnings-as-errors", "-f", "-", text=self.manifest)
         eventually(self.are_agents_ready, "the agents are ready")
-        eventually(lambda: all(self.is_ready(node) for node in NODES), "the nodes are ready")
+        self.wait_for_nodes()
         eventually(self.is_network_marked, "the WeaveIsUp condition on all nodes")
 
     def remove(self) -> None:

@@ -158,6 +158,10 @@ class Cluster:
         items = self.get("nodes", f"--field-selector=metadata.name={node}")
         return any(has_condition(item, "Ready") for item in items)
 
+    def wait_for_nodes(self) -> None:
+        """Wait until all registered nodes are ready. Pods on the host network may be ready 20 seconds earlier."""
+        eventually(lambda: {has_condition(node, "Ready") for node in self.get("nodes")} == {True}, "ready nodes")
+
     def start_api_server(self) -> None:
         """Start or restart the API server."""
         directory = self.directory

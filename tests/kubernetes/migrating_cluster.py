@@ -58,6 +58,7 @@ class MigratingCluster(NetworkedCluster):
         self.apply(*objects)
         self.old_manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
         eventually(self.are_agents_ready, "the old add-on is ready")
+        self.wait_for_nodes()
 
     @property
     def written_manifest(self) -> Path:
