@@ -200,8 +200,7 @@ def test_duplicate_peer_name_is_refused_on_both_sides_and_retries_back_off(mixed
     for host in "AN":
         eventually(lambda host=host: "another host has this host's name" in connections_of(host), timeout_s=RECOVERY_S)  # type: ignore[misc]
     eventually(lambda: "established" in connections_of("A"), timeout_s=RECOVERY_S)
-    attempts = _count_attempts(mixed)
-    assert 1 <= attempts <= ATTEMPTS_MAX
+    assert _count_attempts(mixed) <= ATTEMPTS_MAX
     assert connections_of("A").count("established") == 1
     assert "established" in connections_of("B"), "other hosts must be unaffected"
     assert "established" not in connections_of("N")
@@ -224,18 +223,21 @@ def test_ip_range_mismatch_is_reported_and_each_host_allocates_from_its_own(mixe
 
 
 def _count_attempts(lab: Lab) -> int:
-    """Count N's connection attempts to A during `WATCH_S`."""
+    """Count N's connection attempts to A during `WATCH_S`, from its next one: the backoff may be longer than that."""
     thread = NamespaceThread(lab, "A")
     sniffer = thread.sniff("to-N")
+    eventually(lambda: any(map(_is_syn, sniffer.frames())), "N's next attempt", timeout_s=RECOVERY_S)
     time.sleep(WATCH_S)
-    count = 0
-    for frame in sniffer.frames():
-        is_tcp = frame[12:14] == b"\x08\0" and frame[23] == socket.IPPROTO_TCP
-        # SYN, and no ACK.
-        count += is_tcp and frame[34 + 13] & 0x12 == 0x02
+    count = 1 + sum(map(_is_syn, sniffer.frames()))
     sniffer.close()
     thread.close()
     return count
+
+
+def _is_syn(frame: bytes) -> bool:
+    is_tcp = frame[12:14] == b"\x08\0" and frame[23] == socket.IPPROTO_TCP
+    # SYN, and no ACK.
+    return is_tcp and frame[34 + 13] & 0x12 == 0x02
 
 
 def test_suspended_host_reconnects_after_resume_without_a_restart(suspended: SuspendedHost) -> None:
