@@ -144,7 +144,7 @@ kubernetes: $(VENV)/.ready-test
 bench: $(VENV)/.ready-test
 	$(PY) -m bench.run
 
-# Mutation testing: plant bugs in copies of the code, and check that the simulator finds each. Takes some minutes.
+# Mutation testing: plant bugs in copies of the code, and check that the simulator finds each. Takes over an hour of CPU.
 mutants: setup
 	$(PY) -m bench.mutants --jobs $(shell nproc)
 
