@@ -34,7 +34,9 @@ _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
 _PROJECT_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "PROJECT": lambda service: service["Project"],
     "SERVICE": lambda service: service["Service"],
-    "REPLICAS": lambda service: f"{service['Ready']}/{service['Total']} ready",
+    "REPLICAS": lambda service: (
+        "completed" if service.get("Completed") else f"{service['Ready']}/{service['Total']} ready"
+    ),
     "HOSTS": lambda service: ", ".join(service["Hosts"]),
     "NETWORKS": lambda service: ", ".join(service["Networks"]),
 }

@@ -74,7 +74,7 @@ class Description:
     service: str = ""
     """Its Compose service; empty for none, and for a container of `docker compose run`."""
     has_volume: bool = False
-    """It can write to a named volume that exists only on this host."""
+    """It has local data: it can write to a volume of this host, or to a directory inside its Compose project."""
     labels: tuple[tuple[str, str], ...] | None = None
     """Key and value of the labels that `--share-labels` selects, ascending; None without that option."""
     ports: tuple[str, ...] = ()
@@ -98,6 +98,14 @@ class Description:
     """The signal that `docker stop` sends it; 0 if that is not known."""
     stop_timeout_s: int = 0
     """How long `docker stop` then waits for its exit; negative for no limit."""
+    is_replicated: bool = False
+    """It has the label `REPLICATED_LABEL`."""
+    has_exited_cleanly: bool = False
+    """It has exited with 0, and its restart policy is neither `always` nor `unless-stopped`."""
+    is_restarting: bool = False
+    """It is stopped, and Docker will restart it after a delay."""
+    restart_count: int = 0
+    """How often its restart policy has restarted it since it was last started in another way."""
 
 
 @dataclass(frozen=True, slots=True)

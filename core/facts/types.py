@@ -33,7 +33,10 @@ OMITTED_AT_DEFAULT = frozenset(
     (
         "by_shared_subnet",
         "dialable",
+        "has_succeeded",
         "image",
+        "is_crash_looping",
+        "is_replicated",
         "listen_address",
         "needs",
         "network",
@@ -477,7 +480,7 @@ class ContainerRecord:
     reserved: tuple[str, ...]
     """The DNS names of its service and in its group, which must not resolve to another project while it is stopped."""
     has_volume: bool
-    """It can write to a named volume that exists only on its host."""
+    """It can write to a volume of its host, or to a directory inside its project. Up to 0.9.0: to a named volume."""
     other_networks: tuple[str, ...]
     """Its interfaces on Docker's own networks: the network's name, and a space and the CIDR if that is known."""
     default_route: str
@@ -493,6 +496,12 @@ class ContainerRecord:
     """The DNS names of the Compose services that it depends on, while it runs."""
     image: str = ""
     """A digest of its image's name without the tag, to compare replicas; empty from version 0.8.0."""
+    has_succeeded: bool = False
+    """It is a job that has exited with 0, without a stop signal, and without `always` or `unless-stopped`."""
+    is_crash_looping: bool = False
+    """Docker keeps restarting it. This stays set during its short runs."""
+    is_replicated: bool = False
+    """Its service is meant to run on several hosts, each with its own data."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,8 @@ THIS_HOST, CONNECTED, NOT_CONNECTED, REVOKED, NOT_ADMITTED = (
 """The states of a host."""
 UNREACHABLE = "unreachable"
 """The state of a container whose host is not connected, in place of its last known one."""
+COMPLETED, RESTARTING = "completed", "restarting"
+"""The states of a job that has succeeded, and of a container in a crash loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,7 @@ class AttachedContainer:
     name: str
     """What users call it; empty if it has no name."""
     state: str
-    """`UNREACHABLE`, or one of `core.containers.description.STATES`."""
+    """`UNREACHABLE`, `COMPLETED`, `RESTARTING`, or one of `core.containers.description.STATES`."""
     project: str
     service: str
     interfaces: tuple[Interface, ...]
@@ -95,7 +97,11 @@ def host_states(status: Status, facts: FactIndex) -> dict[PeerName, str]:
 
 def container_state(record: ContainerRecord | None, host_state: str | None) -> str:
     """Return the state of a container on a host in a state of `host_states`."""
-    return state_of(record) if host_state in (THIS_HOST, CONNECTED) else UNREACHABLE
+    if record is not None and record.has_succeeded:
+        return COMPLETED
+    if host_state not in (THIS_HOST, CONNECTED):
+        return UNREACHABLE
+    return RESTARTING if record is not None and record.is_crash_looping else state_of(record)
 
 
 def network_of(attachment: AttachmentRecord) -> str:

@@ -57,10 +57,16 @@ def projects(status: Status, facts: FactIndex) -> list[Item]:
             "Service": service.name,
             "Ready": service.ready,
             "Total": len(service.replicas),
+            "Completed": service.is_completed,
             "Hosts": sorted(nicknames[peer] for peer in service.peers),
             "Networks": list(service.networks),
             "Containers": [
-                {"Name": replica.name, "Host": nicknames[replica.peer], "State": replica.state}
+                {
+                    "Name": replica.name,
+                    "Host": nicknames[replica.peer],
+                    "State": replica.state,
+                    "HasData": replica.has_data,
+                }
                 for replica in service.replicas
             ],
         }

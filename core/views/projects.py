@@ -9,7 +9,7 @@ from core.containers.description import READY
 from core.containers.index import all_containers
 from core.facts.index import FactIndex
 from core.types import PeerName
-from core.views.containers import AttachedContainer, container_state, network_of
+from core.views.containers import COMPLETED, AttachedContainer, container_state, network_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,6 +20,7 @@ class ServiceReplica:
     name: str
     state: str
     networks: tuple[str, ...]
+    has_data: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +35,11 @@ class ComposeService:
     def ready(self) -> int:
         """The number of replicas that are ready."""
         return sum(replica.state == READY for replica in self.replicas)
+
+    @property
+    def is_completed(self) -> bool:
+        """Whether it is a job that has succeeded on all its hosts."""
+        return all(replica.state == COMPLETED for replica in self.replicas)
 
     @property
     def peers(self) -> tuple[PeerName, ...]:
@@ -68,6 +74,6 @@ def compose_services(
             state = container_state(record, states[peer])
             shared = (network_at.get((peer, text.rpartition(" ")[2]), "") for text in record.networks)
             networks = tuple(filter(None, shared))
-        replica = ServiceReplica(peer, record.name, state, networks)
+        replica = ServiceReplica(peer, record.name, state, networks, record.has_volume)
         services.setdefault((record.project, record.service), []).append(replica)
     return [ComposeService(project, name, tuple(replicas)) for (project, name), replicas in sorted(services.items())]

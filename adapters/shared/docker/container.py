@@ -64,6 +64,7 @@ class State(NamedTuple):
     """`starting`, `healthy` or `unhealthy`; empty without a health check."""
     error: str = ""
     """Why the last start has failed."""
+    exit_code: int = 0
 
 
 class DockerContainer(NamedTuple):
@@ -93,6 +94,7 @@ class DockerContainer(NamedTuple):
     health_check: tuple[str, ...]
     """The kind of the check, such as `CMD` or `NONE`, and its command."""
     restart_policy: str
+    restart_count: int
     network_mode: str
     uts_mode: str
     dns_servers: tuple[str, ...]
@@ -144,6 +146,7 @@ def parse_container(document: Json) -> DockerContainer:
         stop_timeout_s=timeout_s if isinstance(timeout_s := config.get("StopTimeout"), int) else None,
         health_check=_texts(_object(config.get("Healthcheck")).get("Test")),
         restart_policy=_text(_object(host.get("RestartPolicy")).get("Name")),
+        restart_count=_number(document.get("RestartCount")),
         network_mode=_text(host.get("NetworkMode")),
         uts_mode=_text(host.get("UTSMode")),
         dns_servers=_texts(host.get("Dns")),
@@ -168,6 +171,7 @@ def _state(state: Json) -> State:
         is_paused=bool(state.get("Paused")),
         health=_text(_object(state.get("Health")).get("Status")),
         error=_text(state.get("Error")),
+        exit_code=_number(state.get("ExitCode")),
     )
 
 

@@ -7,16 +7,17 @@ before it has started, and while the API does not respond.
 from __future__ import annotations
 
 import json
+import os
 import signal
 import socket
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from pathlib import PurePath
 
-from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.container import DockerContainer, Mount, NetworkSettings, State
 from adapters.shared.docker.networks import Join, Network
 from adapters.shared.docker.proxy import SHIM
-from adapters.shared.docker.sandbox import namespace_of
+from adapters.shared.docker.sandbox import namespace_of, path_through
 from core.containers.description import (
     PAUSED,
     READY,
@@ -38,6 +39,7 @@ from core.defaults import (
     DOCKER_NETWORK,
     ENDPOINT,
     GATEWAY_NETWORK,
+    REPLICATED_LABEL,
 )
 
 IGNORE_HEALTH = "weave.ignore-health"
@@ -48,6 +50,8 @@ ONE_OFF = f"{COMPOSE_PREFIX}oneoff"
 """Label of a container of `docker compose run`, which has the label of its service but does not serve."""
 DEPENDS_ON = f"{COMPOSE_PREFIX}depends_on"
 """Label of Compose 2 and later: `SERVICE:CONDITION:RESTART` for each dependency, separated by commas."""
+WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
+"""Label with the directory of a Compose project."""
 DEPENDENCIES_MAX = 100
 """More than any Compose file has, and few enough for one fact."""
 DEFAULT_BRIDGE_MODES = ("", "default", "bridge")
@@ -63,7 +67,7 @@ Networks = Mapping[str, Network]
 
 @dataclass(frozen=True, slots=True)
 class Describer:
-    """Describes containers under the options of one agent."""
+    """Describes containers under the options of one agent. Checking a mounted directory can block."""
 
     domain: str
     all_containers: bool = False
@@ -78,7 +82,7 @@ class Describer:
 
     def describe_stored(self, stored: DockerContainer, networks: Networks) -> Description:
         """Describe a container from its files, which after a power failure still show the last run."""
-        return replace(self.describe(stored._replace(state=State()), networks), state=UNKNOWN)
+        return replace(self.describe(stored._replace(state=State(), mounts=()), networks), state=UNKNOWN)
 
     def describe_joining(self, stored: DockerContainer, networks: Networks, join: Join) -> Description:
         """Describe a container that is joining one of our networks, from its files.
@@ -108,7 +112,7 @@ class Describer:
             state=state,
             is_member=is_proxied or is_on_ours,
             endpoints=endpoints,
-            has_volume=any(map(_is_named_local_volume, container.mounts)),
+            has_volume=any(_is_local_data(mount, container.labels.get(WORKING_DIR, "")) for mount in container.mounts),
             labels=labels,
             ports=tuple(sorted(dict.fromkeys(map(_port, container.exposed_ports)))) if labels else (),
             image=_text(container.image_name),
@@ -117,9 +121,13 @@ class Describer:
             policy_labels=policy_labels(container.labels) if is_on_ours else (),
             dns_servers=tuple(map(_text, container.dns_servers)),
             network_owner=_text(container.network_mode.partition(":")[2]) if container.shares_network else "",
-            ignores_health=container.labels.get(IGNORE_HEALTH, "false").lower() in ("true", "1", "yes", ""),
+            ignores_health=_is_set(container, IGNORE_HEALTH),
             stop_signal=stop_signal(container),
             stop_timeout_s=timeout_s if 0 <= timeout_s <= STOP_TIMEOUT_MAX_S else -1,
+            is_replicated=_is_set(container, REPLICATED_LABEL),
+            has_exited_cleanly=_has_exited_cleanly(container),
+            is_restarting=container.state.is_restarting and state == STOPPED,
+            restart_count=container.restart_count,
         )
 
     def _shared_labels(self, container: DockerContainer) -> tuple[tuple[str, str], ...] | None:
@@ -238,10 +246,24 @@ def _is_set_by_proxy(container: DockerContainer, domain: str) -> bool:
         return False
 
 
-def _is_named_local_volume(mount: Mount) -> bool:
-    is_local = mount.kind == "volume" and mount.driver in ("local", "")
-    # Anonymous volumes have random names that look like container IDs.
-    return is_local and mount.is_writable and not DOCKER_ID.fullmatch(mount.name)
+def _is_set(container: DockerContainer, label: str) -> bool:
+    return container.labels.get(label, "false").lower() in ("true", "1", "yes", "")
+
+
+def _has_exited_cleanly(container: DockerContainer) -> bool:
+    is_job = container.restart_policy not in ("always", "unless-stopped")
+    return is_job and container.state.status == "exited" and container.state.exit_code == 0
+
+
+def _is_local_data(mount: Mount, project_directory: str) -> bool:
+    """A mounted file is configuration, and a directory outside the project may be shared storage."""
+    if not mount.is_writable:
+        return False
+    if mount.kind == "volume":
+        return mount.driver in ("local", "")
+    is_inside = bool(project_directory) and PurePath(mount.source).is_relative_to(project_directory)
+    # An agent in a container sees the host's files only through the host's init process.
+    return is_inside and (os.path.isdir(mount.source) or os.path.isdir(path_through(1, mount.source)))
 
 
 def _text(value: str) -> str:

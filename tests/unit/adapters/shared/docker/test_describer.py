@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -53,6 +54,8 @@ def test_state_follows_the_health_check(inspected: Any, state: str) -> None:
     [
         ({"Labels": {"weave.ignore-health": "true"}}, "ignores_health", True),
         ({"Labels": {"weave.ignore-health": "false"}}, "ignores_health", False),
+        ({"Labels": {"works.weave.replicated": "true"}}, "is_replicated", True),
+        ({}, "is_replicated", False),
         ({}, "stop_signal", 15),
         ({}, "stop_timeout_s", 10),
         ({"StopTimeout": 0}, "stop_timeout_s", 0),
@@ -127,13 +130,13 @@ def test_description_with_null_members_is_accepted() -> None:
     ("change", "has_volume"),
     [
         ({}, True),
-        ({"Name": "a" * 64}, False),
+        ({"Name": "a" * 64}, True),
         ({"RW": False}, False),
         ({"Type": "bind"}, False),
         ({"Driver": "x"}, False),
     ],
 )
-def test_only_writable_named_local_volumes_count(change: Any, has_volume: bool) -> None:
+def test_only_writable_local_volumes_count(change: Any, has_volume: bool) -> None:
     mount = {"Type": "volume", "Name": "shop_data", "Driver": "local", "RW": True, **change}
     assert DESCRIBER.describe(container(more={"Mounts": [mount]}), {}).has_volume == has_volume
 
@@ -145,3 +148,37 @@ def test_only_labels_with_a_prefix_are_shared_and_only_while_the_container_runs(
     assert (description.labels, description.ports) == ((("traefik.a", "1"),), ("53/udp", "80/tcp", "8000/tcp"))
     assert describer.describe_joining(container({"Running": False}, **config), {}, JOIN).labels == ()
     assert DESCRIBER.describe(container(**config), {}).labels is None
+
+
+@pytest.mark.parametrize(
+    ("source", "is_data"), [("shop/pgdata", True), ("shop", True), ("shop/Caddyfile", False), ("shop-media", False)]
+)
+def test_only_directories_inside_the_project_are_data(tmp_path: Path, source: str, is_data: bool) -> None:
+    for directory in ("shop/pgdata", "shop-media"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "shop/Caddyfile").touch()
+    mounts = {"Mounts": [{"Type": "bind", "Source": str(tmp_path / source), "RW": True}]}
+    inspected = container(more=mounts, Labels={"com.docker.compose.project.working_dir": str(tmp_path / "shop")})
+    assert DESCRIBER.describe(inspected, {}).has_volume == is_data
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "policy", "is_clean"),
+    [
+        ("exited", 0, "no", True),
+        ("exited", 0, "on-failure", True),
+        ("exited", 1, "no", False),
+        ("exited", 0, "always", False),
+        ("exited", 0, "unless-stopped", False),
+        ("created", 0, "no", False),
+    ],
+)
+def test_only_a_job_exits_cleanly(status: str, code: int, policy: str, is_clean: bool) -> None:
+    state = {"Running": False, "Status": status, "ExitCode": code}
+    inspected = container(state, {"HostConfig": {"RestartPolicy": {"Name": policy}}})
+    assert DESCRIBER.describe(inspected, {}).has_exited_cleanly == is_clean
+
+
+def test_restarts_are_described() -> None:
+    description = DESCRIBER.describe(container({"Restarting": True}, {"RestartCount": 7}), {})
+    assert (description.is_restarting, description.restart_count) == (True, 7)

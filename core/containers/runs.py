@@ -1,0 +1,60 @@
+"""Decides from the runs of a container whether it is a job that has succeeded, or is in a crash loop.
+
+Docker's description does not suffice for either. A server also exits with 0 at `docker stop`, so an exit counts only if
+an agent was watching for signals. A container in a crash loop looks healthy between two crashes.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from core.containers.description import STOPPED, Description
+
+LOOP_RESTARTS = 3
+"""The restarts in a row that make a crash loop. One or two are usual while a dependency starts."""
+STABLE_MS = 45_000
+"""A run of this length ends a crash loop. It exceeds the usual connection timeout of 30 seconds."""
+BACKOFF_MAX_MS = 60_000
+"""Docker's longest delay before a restart. Source: moby, restartmanager."""
+
+
+@dataclass(slots=True)
+class Runs:
+    """How the recent runs of one container have ended."""
+
+    has_succeeded: bool = False
+    _is_undisturbed: bool = False
+    """The last run was watched, and got no stop signal."""
+    _restart_count: int | None = None
+    _restarts_in_a_row: int = 0
+
+    @property
+    def is_crash_looping(self) -> bool:
+        """Whether Docker keeps restarting the container."""
+        return self._restarts_in_a_row >= LOOP_RESTARTS
+
+    def started(self) -> None:
+        """Begin a run, which may end before Docker describes it."""
+        self.has_succeeded, self._is_undisturbed = False, True
+
+    def events_missed(self) -> None:
+        """Assume that a stop signal was among the missed events."""
+        self._is_undisturbed = False
+
+    def report(self, description: Description, *, has_stop_signal: bool) -> int | None:
+        """Record a description. After a restart, return the milliseconds until `settled` must be called."""
+        is_running = description.state != STOPPED
+        self._is_undisturbed = not has_stop_signal and (is_running or self._is_undisturbed or self.has_succeeded)
+        self.has_succeeded = self._is_undisturbed and description.has_exited_cleanly
+        before, self._restart_count = self._restart_count, description.restart_count
+        if before is None:
+            before = 0 if description.is_restarting else description.restart_count
+        if description.restart_count < before or not (is_running or description.is_restarting):
+            self.settled()
+        else:
+            self._restarts_in_a_row += description.restart_count - before
+        return STABLE_MS + (0 if is_running else BACKOFF_MAX_MS) if self._restarts_in_a_row else None
+
+    def settled(self) -> None:
+        """End a series of restarts."""
+        self._restarts_in_a_row = 0
