@@ -72,7 +72,9 @@ def project_names(container: Description, domain: str, aliases: Iterable[str]) -
 def network_names(container: Description, network: str, aliases: Iterable[str]) -> tuple[str, ...]:
     """Return a container's names on a named network, as `NAME.NETWORK.`. Reverse lookups return the first."""
     hostname = "" if container.hostname.is_from_host else container.hostname.name
-    names = (name.rstrip(".") for name in (container.name, *aliases, hostname, container.id[:SHORT_ID_SIZE]))
+    # When Compose replaces a network, it reconnects running containers without the alias for their service.
+    given = (container.name, container.service, *aliases, hostname, container.id[:SHORT_ID_SIZE])
+    names = (name.rstrip(".") for name in given)
     return tuple(dict.fromkeys(f"{name}.{network_label(network)}." for name in names if name))
 
 

@@ -7,7 +7,7 @@ import pytest
 from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.describer import ONE_OFF, named
 from core.containers.description import Description
-from core.containers.names import dns_names, group_of, project_names, reserved_names
+from core.containers.names import dns_names, group_of, network_names, project_names, reserved_names
 from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
 
 DOMAIN = "weave.local."
@@ -69,3 +69,8 @@ def test_names_with_dots_outside_the_domain_belong_to_the_project() -> None:
     member = container(hostname="mail.example.com", **{COMPOSE_PROJECT: "shop"})
     assert project_names(member, DOMAIN, aliases) == ("xmpp.meet.example.", "mail.example.com.")
     assert project_names(container(hostname="mail.example.com"), DOMAIN, aliases) == ()
+
+
+def test_service_has_its_name_on_a_named_network_without_an_alias() -> None:
+    assert network_names(container(), "back", ())[:2] == ("shop-db-1.back.", "DB.back.")
+    assert "DB.back." not in network_names(container(**{ONE_OFF: "True"}), "back", ())
