@@ -32,6 +32,7 @@ from sim.faults.disks import (
 )
 from sim.faults.docker_plugin import (
     RenamePluginContainer,
+    RestartPluginContainer,
     SignalPluginContainer,
     StartPluginContainer,
     StopPluginContainer,
@@ -78,7 +79,7 @@ from sim.faults.machines import (
     StepClock,
     Upgrade,
 )
-from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost
+from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
 from sim.faults.readiness import RemoveContainer, SetContainerState
@@ -164,12 +165,14 @@ __all__ = [
     "ResetHost",
     "RestartDnsServer",
     "RestartNat",
+    "RestartPluginContainer",
     "RestoreNetlinkEvents",
     "Revoke",
     "RollBack",
     "ServeStaleResponses",
     "SetContainerState",
     "SetEndpointHealth",
+    "SetNetworkRange",
     "SetPassword",
     "ShutDown",
     "SignalPluginContainer",

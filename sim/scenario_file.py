@@ -19,7 +19,7 @@ from core.formats.parse_errors import parse_error_text
 from core.formats.serialization import PlainError, codec_of, shown
 from core.ipam.address_range import universe_of
 from sim.action import HostIndex, action_name, field_types
-from sim.actions import ACTIONS, Relaunch, Upgrade
+from sim.actions import ACTIONS, Relaunch, SetNetworkRange, Upgrade
 from sim.scenario import ALLOWANCES, PARTS, RINGS, HostSpec, Scenario, Step
 from sim.world.names import NEXT, TODAY
 
@@ -120,8 +120,13 @@ def _check_settings(scenario: Scenario) -> None:
         if release not in (TODAY, NEXT):
             raise ScenarioError(f"field '{path}': expected '{NEXT}' or '' for this version, found {release!r}")
     universes = [("universe", scenario.universe), *((f"{path}universe", launch.universe) for path, launch in launches)]
+    universes += [
+        (f"steps[{index}].network_range", step.action.network_range)
+        for index, step in enumerate(scenario.steps)
+        if isinstance(step.action, SetNetworkRange)
+    ]
     for path, text in universes:
-        if text in ("", "none") and path != "universe":
+        if text in ("", "none") and path.endswith(".universe"):
             continue
         try:
             universe_of(text)

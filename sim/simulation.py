@@ -17,12 +17,13 @@ from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import RequestId
+from crdt.fact import Origin
 from sim.action import Action, action_name
 from sim.expected.lock import ExpectedLock
 from sim.expected.state import ExpectedState, Pending, User
 from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
-from sim.world.docker import DockerDaemons
+from sim.world.docker import DockerDaemons, PluginContainer
 from sim.world.host import Host
 from sim.world.names import netns_of
 from sim.world.world import World
@@ -46,8 +47,8 @@ class Simulation:
         self.api_server = ApiServer(world, tuple(host.cluster for host in scenario.hosts)) if scenario.cluster else None
         """None unless the hosts are Kubernetes nodes."""
         self.docker = DockerDaemons(world)
-        self.plugin_containers: dict[int, tuple[str, ...]] = {}
-        """All containers that were ever started on a Docker network, by host."""
+        self.plugin_containers: dict[int, dict[str, PluginContainer]] = {}
+        """All containers that were ever started on a Docker network, by host and ID."""
         self.has_named_networks = False
         """Whether one of them was on a network that spans hosts by name."""
         self.on_reply: dict[tuple[int, RequestId], Callable[[Answer | None], None]] = {}
@@ -60,6 +61,8 @@ class Simulation:
         """Hosts that were reinstalled."""
         self.former_names: OrderedSet[str] = OrderedSet()
         """The previous peer names of reinstalled hosts."""
+        self.forks: dict[Origin, int] = {}
+        """The streams that were restored on a host that dials no peer, with the backup's last sequence number."""
         self.have_faults_ended = False
         """Whether faults have ended. From then on, a host that goes down is restarted."""
         self.done: dict[str, int] = {}
@@ -71,7 +74,7 @@ class Simulation:
         """Apply an action now. Return False if it was skipped.
 
         Faults outside the fault model are skipped unless the scenario allows them: a disk is wiped or rolled back only
-        while all other hosts hold a copy of its replicated state, and only a powered-off machine may be declared dead.
+        while other hosts hold a copy of its replicated state, and only a powered-off machine may be declared dead.
         """
         is_applied = action.apply(self)
         self.world.tunnels.look()

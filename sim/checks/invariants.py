@@ -4,7 +4,7 @@ A fact is a numbered record that one host writes and all hosts replicate. A ring
 universe) among hosts. `docs/reference/glossary.md` defines the other terms.
 
 I1  A host never reuses a sequence number, and hosts relay facts unchanged even if they cannot parse them. No fact is
-    sent before it is on disk.
+    sent before it is on disk. Only a restored host that dials no peer may reuse the numbers that its backup lacks.
 I2  No address is allocated to two containers, or configured on two interfaces. If that was unavoidable, because a live
     host was declared dead or allocates from another ring, every host reports the conflict.
 I3  The ranges of a ring cover its universe, and each host allocates only from its own. There is one ring, or all hosts
@@ -126,6 +126,7 @@ class Checks:
 
     def sent(self, host: Host, message: Message) -> None:
         """Check I1 on every message that a host sends."""
+        forks = self._simulation.forks
         if isinstance(message, Have):
             for origin, seq in message.heads:
                 self._check_durable(host, origin, seq)
@@ -134,7 +135,7 @@ class Checks:
                 self._check_durable(host, delta.origin, delta.head.seq)
                 for fact in delta.facts:
                     before = self._sent_facts.setdefault((delta.origin, fact.seq), fact)
-                    if before is not fact and before != fact:
+                    if before is not fact and before != fact and fact.seq <= forks.get(delta.origin, fact.seq):
                         raise Violation(f"I1: sequence number {fact.seq} of {delta.origin} is both {before} and {fact}")
 
     def persisted(self, host: Host, effect: Persist) -> None:
@@ -186,6 +187,10 @@ class Checks:
     def started(self, host: Host, recovered: Recovered) -> None:
         """Pass recovered facts to the observer, because a commit can be durable without having been acknowledged."""
         self._lock.saved(host, recovered.streams)
+        if recovered.origin in self._simulation.forks:
+            self._facts.forget(host.config.peer)
+            for origin in self._store.incarnations(host.config.peer):
+                self._store.drop(origin)
         self._observe(host, recovered.streams)
         self._reachability.started(host, recovered)
         self._simulation.docker.agent_started(host)
@@ -238,7 +243,7 @@ class Checks:
             if excess and not host.is_paused:
                 raise Violation(f"I7: on {host.name}, {excess}")
             inconsistency = contradiction(replica)
-            if inconsistency and "lying-fsync" not in self._simulation.scenario.allow:
+            if inconsistency and "lying-fsync" not in self._simulation.scenario.allow and not self._simulation.forks:
                 raise Violation(f"I4: {host.name} {inconsistency}")
             first_host, first = by_root.setdefault(replica.store.digest.root, (host, replica))
             if replica is not first and replica.store != first.store:

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 
 from core.containers.description import READY, STARTING, STOPPED, Description
 from core.containers.listing import listed_id
-from core.defaults import ENDPOINT
 from core.facts.causes import Cause
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
@@ -55,7 +54,7 @@ def is_ready(simulation: Simulation, host: Host, container: str) -> bool:
 
 def _derived_differences(simulation: Simulation, host: Host, replica: Replica, item: Description) -> Iterator[str]:
     """Compare what an agent has derived for a running container on a Docker network with what Docker has."""
-    facts, me, holder = replica.facts, host.config.peer, ENDPOINT + item.id
+    facts, me, holder = replica.facts, host.config.peer, item.endpoints[0].holder
     attachment = facts.get(me, attachment_key(holder, "ethwe"), AttachmentRecord)
     workload, relay = workload_of(facts, me, holder), simulation.docker.relays.get((host.index, holder))
     names = sorted({record.name: None for _, record in facts.of(me, NameRecord) if record.container == holder})
@@ -86,7 +85,7 @@ def _derived_differences(simulation: Simulation, host: Host, replica: Replica, i
 def _listing_differences(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
     expected, docker = {}, simulation.docker
     for owner, replica in replicas:
-        on_networks = {ENDPOINT + ident: item for ident, item in running(simulation, owner).items()}
+        on_networks = {item.endpoints[0].holder: item for item in running(simulation, owner).values()}
         for holder, item in (docker.of(owner) | on_networks).items():
             attachment = replica.facts.get(owner.config.peer, attachment_key(holder, "ethwe"), AttachmentRecord)
             if attachment is not None and attachment.addresses and item.labels and item.state != STOPPED:

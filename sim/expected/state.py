@@ -36,6 +36,8 @@ class User:
     """The addresses that it was allocated."""
     endpoint: str = ""
     """If the Docker plugin holds the address for a container: the ID under which it attaches the interface."""
+    container: str = ""
+    """The ID of such a container. Unlike the holder and the endpoint, it is the same at each start."""
     names: tuple[str, ...] = ()
     """The DNS names of such a container; empty until it runs."""
     network: str = ""

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
+from core.facts.index import FactIndex
+from core.replica import Replica
+from crdt.fact import Origin
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.addresses import AllocateAddresses
 from sim.faults.generator import DOWN_MS, PAUSE_MS, REPAIR_MS, Choice, GeneratorContext
@@ -134,16 +137,27 @@ class BackUp(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RollBack(HostAction):
-    """The agent is stopped, and its disk is restored from the last backup."""
+    """The agent is stopped, and its disk is restored from the last backup.
+
+    A host that dials no peer cannot notice that until one connects, and acts on the backup meanwhile. Its whole machine
+    is restored, so its containers exit.
+    """
 
     phrases = ("a disk is rolled back", "disks are rolled back {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        if not _may_forget(simulation, host):
+        if _may_forget(simulation, host):
+            simulation.world.crash(host, power=False)
+            host.disk.roll_back()
+            return True
+        if simulation.can_call(host) or not _may_act_on_backup(simulation, host):
             return False
-        simulation.world.crash(host, power=False)
+        simulation.world.crash(host, power=True)
         host.disk.roll_back()
+        simulation.crashed(host)
+        origin = host.disk.backup.incarnations(host.config.peer)[-1]
+        simulation.forks.setdefault(origin, host.disk.backup.seq(origin))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -255,3 +269,19 @@ def regular_backups(context: GeneratorContext) -> Iterator[Action]:
 
 def _may_forget(simulation: Simulation, host: Host) -> bool:
     return "amnesia" in simulation.scenario.allow or simulation.may_lose_state(host)
+
+
+def _may_act_on_backup(simulation: Simulation, host: Host) -> bool:
+    """Return whether another host has all facts of this one, which still owns all addresses that its backup owns."""
+    peer, backup, synced = host.config.peer, host.disk.backup, host.disk.synced
+    others = [other for other in simulation.world.hosts if other is not host]
+    if not backup.incarnations(peer) or not all(map(simulation.has_memory, others)):
+        return False
+    me, then = synced.incarnations(peer)[-1:], FactIndex(Origin("", 0))
+    for origin in backup.origins():
+        then.absorb(origin, backup.delta_for(origin, 0).facts)
+    for replica in (other.replica for other in others if isinstance(other.replica, Replica)):
+        if me and replica.store.head(*me) == synced.head(*me) and (ring := replica.allocator.ring):
+            owned = (run for run in ring.on(then).view().runs if run.owner == peer)
+            return all(now.owner == peer for run in owned for now in ring.view().between(run.lo, run.hi))
+    return False

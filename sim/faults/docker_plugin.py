@@ -16,7 +16,7 @@ Source: `adapters/docker_plugin/`.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from core.containers.description import READY, STOPPED, Description, Endpoint, Hostname
 from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME
@@ -29,7 +29,8 @@ from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.state import User
 from sim.faults.containers import has_room
 from sim.faults.generator import GeneratorContext
-from sim.simulation import Simulation
+from sim.simulation import USERS_MAX, Simulation
+from sim.world.docker import PluginContainer
 from sim.world.host import Host
 from sim.world.names import name_of, netns_of
 
@@ -61,37 +62,30 @@ class StartPluginContainer(HostAction):
     """`docker run --net=weave`. It is skipped on a host without an IPv4 range."""
 
     container: str
-    """Each name is used only once per host, like an endpoint's ID."""
+    """Its ID, which is used only once per host. `RestartPluginContainer` starts it again."""
     is_on_bridge: bool = False
     """It is also on a network of Docker's own."""
-    network: str = field(default="", repr=False)
+    network: str = ""
     """The name of a network of the driver `weavenet`, on which it is instead of `weave`."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
     def apply(self, simulation: Simulation) -> bool:
-        host, holder = simulation.world.hosts[self.host], DOCKER_IDENT_PREFIX + self.container
-        subnets = [part for part in host.config.universe.parts if is_v4(part.lo)] if host.config.universe else []
-        used = simulation.plugin_containers.get(host.index, ())
-        if not subnets or self.container in used or not simulation.new_user(host, holder, is_attached=False):
+        host = simulation.world.hosts[self.host]
+        known = simulation.plugin_containers.setdefault(host.index, {})
+        if self.container in known or not _may_start(simulation, host):
             return False
-        simulation.plugin_containers[host.index] = (*used, self.container)
-        if not used:
+        if not known:
             _sweep_later(simulation, host)
             endpoint = Endpoint(BRIDGE, cidr=f"{NEIGHBOUR_ADDRESS}/16", aliases=(PRIVATE_NAME,))
             simulation.docker.change_on_network(
                 host, NEIGHBOUR, Description(NEIGHBOUR, NEIGHBOUR, READY, False, (endpoint,))
             )
-        user = simulation.expected.users[host.index][holder]
-        user.endpoint, user.network = ENDPOINT + self.container, self.network
         simulation.has_named_networks |= bool(self.network)
-        host.netns.add(netns_of(user.endpoint))
         created = _created(self.container, self.network, is_on_bridge=self.is_on_bridge)
+        known[self.container] = PluginContainer(created, self.network)
         simulation.docker.change_on_network(host, self.container, created)
-        if self.network:
-            _Start(simulation, host, user, created).join_network()
-        else:
-            _Start(simulation, host, user, created).allocate(str(subnets[0]))
+        _start(simulation, host, known[self.container])
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -99,19 +93,45 @@ class StartPluginContainer(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
+class RestartPluginContainer(HostAction):
+    """`docker restart`, or a restart policy after a crash or a reboot. Docker requests a new endpoint and address."""
+
+    container: str
+    tone = ActionCategory.USE
+    phrases = ("a container restarts on a Docker network", "containers restart on a Docker network {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        container = simulation.plugin_containers.get(host.index, {}).get(self.container)
+        if container is None or not container.is_kept or not _may_start(simulation, host):
+            return False
+        StopPluginContainer(self.host, self.container, is_kept=True).apply(simulation)
+        if self.container in _containers(simulation, host):
+            return False
+        _report_exited(simulation, host)
+        _start(simulation, host, container)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"docker restart {self.container}"
+
+
+@dataclass(frozen=True, slots=True)
 class StopPluginContainer(HostAction):
     """A container on a Docker network exits, and its veth pair disappears. An agent that is down misses that."""
 
     container: str
+    is_kept: bool = False
+    """It is not removed, so it can restart."""
     tone = ActionCategory.USE
     phrases = ("a container on a Docker network exits", "{} containers on a Docker network exit")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        user = simulation.expected.users[host.index].get(DOCKER_IDENT_PREFIX + self.container)
-        if user is None or self.container not in running(simulation, host):
+        if self.container not in running(simulation, host):
             return False
-        _delete_endpoint(simulation, host, user)
+        simulation.plugin_containers[host.index][self.container].is_kept = self.is_kept
+        _delete_endpoint(simulation, host, _containers(simulation, host)[self.container])
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -164,7 +184,7 @@ class _Start:
     simulation: Simulation
     host: Host
     user: User
-    created: Description
+    container: PluginContainer
 
     def allocate(self, subnet: str) -> None:
         command = Allocate(self.user.name, subnet)
@@ -185,22 +205,23 @@ class _Start:
         )
 
     def _join(self, _response: str) -> None:
-        ours, *others = self.created.endpoints
+        ours, *others = self.container.created.endpoints
         ours = replace(ours, holder=self.user.endpoint, netns=netns_of(self.user.endpoint))
-        starting = replace(self.created, state=READY, endpoints=(ours, *others))
+        starting = replace(self.container.created, state=READY, endpoints=(ours, *others))
         # The response arrives while the agent's effects are being executed.
         self.simulation.world.schedule(0, lambda: self._run(starting))
 
     def _run(self, starting: Description) -> None:
         simulation, host = self.simulation, self.host
         if self.user.name in simulation.expected.users[host.index]:
+            self.container.is_kept = True
             simulation.docker.join(host, starting)
             simulation.docker.change_on_network(host, starting.id, replace(starting, labels=(("route", starting.id),)))
             self._await_names()
 
     def _await_names(self) -> None:
         """Promise the container's names once they are on disk. Before that, a crash loses them until Docker is read."""
-        replica, user, name = self.host.replica, self.user, dns_name(self.created.id, self.user.network)
+        replica, user, name = self.host.replica, self.user, dns_name(self.user.container, self.user.network)
         if user.name not in self.simulation.expected.users[self.host.index]:
             return
         stream = replica.store.stream(replica.facts.me) if replica is not None else None
@@ -232,7 +253,7 @@ class _Start:
 def changes(context: GeneratorContext) -> Iterator[Action]:
     """Start a container, or stop one whether or not its agent is running."""
     host = context.entropy.choice(context.simulation.world.hosts)
-    containers = _containers(context.simulation, host)
+    containers = list(_containers(context.simulation, host))
     if containers and (len(containers) >= CONTAINERS_MAX or context.entropy.random() < EXITED):
         yield StopPluginContainer(HostIndex(host.index), context.entropy.choice(containers))
     elif has_room(context, host):
@@ -249,7 +270,7 @@ def network_changes(context: GeneratorContext) -> Iterator[Action]:
     if entropy.random() < TAKEN_DOWN:
         for host in simulation.world.hosts:
             users = [user for user in simulation.expected.users[host.index].values() if user.network == network]
-            yield from (StopPluginContainer(HostIndex(host.index), it.endpoint.removeprefix(ENDPOINT)) for it in users)
+            yield from (StopPluginContainer(HostIndex(host.index), it.container) for it in users)
         return
     for host in entropy.sample(simulation.world.hosts, entropy.randint(1, len(simulation.world.hosts))):
         count = sum(bool(user.network) for user in simulation.expected.users[host.index].values())
@@ -283,17 +304,33 @@ def dotted_alias(container: str) -> str:
 def leftovers(simulation: Simulation, host: Host) -> tuple[list[str], list[str]]:
     """Return the endpoints and the holders that a running agent has, but Docker does not."""
     assert host.replica is not None
-    facts, me, known = host.replica.facts, host.config.peer, _containers(simulation, host)
+    facts, me, known = host.replica.facts, host.config.peer, _containers(simulation, host).values()
     endpoints = (read_attachment_key(key)[0] for key, _ in facts.of(me, AttachmentRecord))
     holders = (read_address_key(key)[0] for key, _ in facts.of(me, AddressRecord))
     return (
-        [name for name in endpoints if name.startswith(ENDPOINT) and name.removeprefix(ENDPOINT) not in known],
-        [
-            name
-            for name in holders
-            if name.startswith(DOCKER_IDENT_PREFIX) and name.removeprefix(DOCKER_IDENT_PREFIX) not in known
-        ],
+        [name for name in endpoints if name.startswith(ENDPOINT) and all(name != it.endpoint for it in known)],
+        [name for name in holders if name.startswith(DOCKER_IDENT_PREFIX) and all(name != it.name for it in known)],
     )
+
+
+def _may_start(simulation: Simulation, host: Host) -> bool:
+    has_ipv4 = host.config.universe is not None and is_v4(host.config.universe.parts[0].lo)
+    return has_ipv4 and host.replica is not None and len(simulation.expected.users[host.index]) < USERS_MAX
+
+
+def _start(simulation: Simulation, host: Host, container: PluginContainer) -> None:
+    """Request an endpoint and an address, under names that no earlier start has used."""
+    assert host.config.universe is not None, "see `_may_start`"
+    ident = container.created.id
+    name = f"{ident}-r{container.starts}" if container.starts else ident
+    container.starts += 1
+    user = User(DOCKER_IDENT_PREFIX + name, False, endpoint=ENDPOINT + name, container=ident, network=container.network)
+    simulation.expected.users[host.index][user.name] = user
+    host.netns.add(netns_of(user.endpoint))
+    if container.network:
+        _Start(simulation, host, user, container).join_network()
+    else:
+        _Start(simulation, host, user, container).allocate(str(host.config.universe.parts[0]))
 
 
 def _created(container: str, network: str, *, is_on_bridge: bool) -> Description:
@@ -315,23 +352,27 @@ def _created(container: str, network: str, *, is_on_bridge: bool) -> Description
     )
 
 
-def _containers(simulation: Simulation, host: Host) -> list[str]:
-    users = simulation.expected.users[host.index].values()
-    return [user.endpoint.removeprefix(ENDPOINT) for user in users if user.endpoint]
+def _containers(simulation: Simulation, host: Host) -> dict[str, User]:
+    return {user.container: user for user in simulation.expected.users[host.index].values() if user.endpoint}
 
 
 def _delete_endpoint(simulation: Simulation, host: Host, user: User) -> None:
     simulation.expected.release_all(host.index, user.name)
     simulation.world.end_netns(host, user.endpoint)
     _release(simulation, host, [user.endpoint], [user.name])
-    _remove_exited(simulation, host)
+    _report_exited(simulation, host)
 
 
-def _remove_exited(simulation: Simulation, host: Host) -> None:
-    """Remove the containers that have no endpoint any more, also after a power cut or a reset."""
-    kept = (NEIGHBOUR, *_containers(simulation, host))
-    for ident in [ident for ident in simulation.docker.on_networks(host) if ident not in kept]:
-        simulation.docker.change_on_network(host, ident, None)
+def _report_exited(simulation: Simulation, host: Host) -> None:
+    """Stop or remove the containers that have no endpoint any more, also after a power cut or a reset."""
+    alive = (NEIGHBOUR, *_containers(simulation, host))
+    for description in [it for it in simulation.docker.on_networks(host).values() if it.id not in alive]:
+        container = simulation.plugin_containers[host.index][description.id]
+        if not container.is_kept:
+            simulation.docker.change_on_network(host, description.id, None)
+        elif description.state != STOPPED:
+            container.created = replace(container.created, name=description.name)
+            simulation.docker.change_on_network(host, description.id, container.created)
 
 
 def _release(simulation: Simulation, host: Host, endpoints: list[str], holders: list[str]) -> None:
@@ -344,7 +385,7 @@ def _release(simulation: Simulation, host: Host, endpoints: list[str], holders: 
 
 def _sweep_later(simulation: Simulation, host: Host) -> None:
     def sweep() -> None:
-        _remove_exited(simulation, host)
+        _report_exited(simulation, host)
         if host.replica is not None and not host.is_paused:
             _release(simulation, host, *leftovers(simulation, host))
         _sweep_later(simulation, host)

@@ -166,6 +166,27 @@ class Relaunch(HostAction):
         return f"launch {', '.join(filter(None, given)) or 'with the original options'}"
 
 
+@dataclass(frozen=True, slots=True)
+class SetNetworkRange(HostAction):
+    """`weave set --network-range`, which restarts the agent."""
+
+    network_range: str
+    tone = ActionCategory.USE
+    phrases = ("a host gets another network range", "hosts get another network range {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        if host.replica is None or not simulation.may_start(host):
+            return False
+        simulation.world.crash(host, power=False)
+        host.config = replace(host.config, network_range=self.network_range)
+        simulation.world.start(host)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"set --network-range {self.network_range}"
+
+
 def relaunches(context: GeneratorContext) -> Iterator[Action]:
     """Relaunch a host with different IPAM options, or with its original ones."""
     host = context.host()

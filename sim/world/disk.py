@@ -119,6 +119,11 @@ class Disk:
         """Return the store that would survive a power failure, if the disk honours fsync. Do not modify it."""
         return self._synced
 
+    @property
+    def backup(self) -> Store:
+        """Return the store that a rollback would restore. Do not modify it."""
+        return self._backup[1]
+
     def recover(self, clock_s: int) -> Recovered:
         """Return the state for a starting agent. An empty disk takes the incarnation from the wall clock."""
         assert not self._in_progress

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from core.containers.description import Description, ListedContainer, RelaySettings
 from core.effects import ListContainers, SetRelay
@@ -25,6 +26,18 @@ LATE_US = (1_000, 50_000, 3_000_000)
 """The limits of the time that an inspection takes. A busy daemon takes seconds."""
 REPEATED = 0.2
 """Probability that a container is inspected twice for one change."""
+
+
+@dataclass(slots=True)
+class PluginContainer:
+    """A container on a network of the plugin, which outlasts its endpoints."""
+
+    created: Description
+    network: str
+    """Its named network; empty for `weave`."""
+    starts: int = 0
+    is_kept: bool = False
+    """Whether it has run, and has not been removed."""
 
 
 class DockerDaemons:

@@ -8,6 +8,7 @@ from sim.actions import (
     DeleteKernelObject,
     Kill,
     RenamePluginContainer,
+    RestartPluginContainer,
     SignalPluginContainer,
     Start,
     StartPluginContainer,
@@ -40,6 +41,17 @@ def test_endpoint_id_is_not_used_again() -> None:
     network = running()
     assert network.perform(StopPluginContainer(A, "web"), StartPluginContainer(A, "web")) == [True, False]
     assert pairs(network) == []
+
+
+def test_container_restarts_with_a_new_endpoint_until_it_is_removed() -> None:
+    network, restart = running(), RestartPluginContainer(A, "web")
+    for count, before in enumerate(((), (CutPower(A), Start(A)), (StopPluginContainer(A, "web", is_kept=True),)), 1):
+        assert all(network.perform(*before, restart))
+        network.wait(15_000)
+        assert list(network.simulation.expected.users[A]) == [f"docker-web-r{count}"]
+        assert len(pairs(network)) == 1
+        assert "web.weave.local." in network.world.hosts[B].served
+    assert network.perform(StopPluginContainer(A, "web"), restart) == [True, False]
 
 
 def test_sweep_releases_the_address_after_a_power_failure() -> None:
