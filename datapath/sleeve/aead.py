@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from nacl._sodium import ffi, lib
 
-from datapath.cpu_features import has_aes_instructions
+from datapath.cpu_features import has_aegis_instructions
 
 PLAIN, AEGIS, CHACHA = 0, 1, 2
 """The cipher IDs in datagram headers."""
@@ -104,8 +104,8 @@ def make(cipher: int, key: bytes) -> Aead:
 
 @cache
 def is_aegis_fast() -> bool:
-    """Return whether the CPU has AES instructions and libsodium supports AEGIS. Otherwise ChaCha20 is faster."""
-    return hasattr(lib, "crypto_aead_aegis128l_encrypt") and has_aes_instructions()
+    """Return whether libsodium has AEGIS, and accelerates it on this CPU. Otherwise ChaCha20 is faster."""
+    return hasattr(lib, "crypto_aead_aegis128l_encrypt") and has_aegis_instructions()
 
 
 def _wiper(key_buffer: Pointer) -> Callable[[], None]:
