@@ -176,6 +176,8 @@ class AttachRequested:
     """The interface's routes, MTU and bandwidth limits; None for the defaults."""
     network: str = field(default="", repr=False, kw_only=True)
     """The name of a Docker network that spans hosts by name, in which this host chooses the address."""
+    position: int = field(default=0, repr=False, kw_only=True)
+    """Which of this host's addresses in `network` it prefers, counted from 1; 0 for any."""
     workload: SetWorkload | None = None
     """The workload metadata, which is published before the interface comes up because policies depend on it. Its own
     `container` is ignored. None leaves the published metadata unchanged."""

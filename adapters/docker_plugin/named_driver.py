@@ -11,7 +11,7 @@ from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.networks import MULTICAST_SUBNET
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
 from adapters.shared.host_network import overlap
-from core.defaults import ENDPOINT
+from core.defaults import ENDPOINT, POSITION_OPTION
 from core.kernel.ifnames_and_macs import mac_of_address
 from core.types import cidr_of
 
@@ -53,7 +53,10 @@ class NamedNetworkDriver(NetworkDriver):
             raise PluginError(f"the driver weavenet chooses addresses itself: remove --ip or 'ipv4_address'; {FIXED}")
         name, mac = await self._name_of(network), text(interface, "MacAddress").lower()
         is_wanted = await self._wants_multicast(network)
-        cidr = await self._agent.attach(ENDPOINT + endpoint, "", (), multicast=is_wanted, mac=mac, network=name)
+        position = str(mapping(body, "Options").get(POSITION_OPTION, ""))
+        cidr = await self._agent.attach(
+            ENDPOINT + endpoint, "", (), multicast=is_wanted, mac=mac, network=name, position=position
+        )
         if route := overlap(cidr):
             await self.delete_endpoint(body)
             raise PluginError(

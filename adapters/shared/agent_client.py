@@ -222,15 +222,17 @@ class Agent:
         is_by_hand: bool = False,
         workload: Iterable[tuple[str, str]] = (),
         network: str = "",
+        position: str = "",
     ) -> str:
         """Connect a container to the network; return its addresses.
 
         `netns` is empty for an interface that Docker will move into the container. `is_by_hand` marks the replay of a
         `weave attach`. `workload` is the identity for network policy (`adapters.shared.docker.workload`). `network`
-        is a named network, in which the agent chooses the address.
+        is a named network, in which the agent chooses the address, preferably that at `position`.
         """
         form = [("container", container), ("ifname", IFNAME), ("netns", netns), ("mac", mac)]
         form += [("multicast", _flag(multicast)), ("hand", _flag(is_by_hand)), ("network", network)]
+        form += [("position", position)] if position else []
         form += [*(("address", address) for address in addresses), *(("name", name) for name in names), *workload]
         return await self._request("POST", "/attach", form, needs_address=True)
 

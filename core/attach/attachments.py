@@ -142,7 +142,7 @@ class Attachments(Component):
         universe = self._context.config.universe if event.netns else None
         inside = () if universe is None else tuple(cidr for cidr in cidrs if cidr.address in universe)
         if event.network:
-            self._networks.wait_for(_key(event.request), event.network, self._on_allocated(pending))
+            self._networks.wait_for(_key(event.request), event.network, self._on_allocated(pending), event.position)
         elif inside:
             self._allocator.wait_for_claim(_key(event.request), event.container, inside, self._on_claimed(pending))
         else:

@@ -21,5 +21,7 @@ CHANGES_LABEL = "works.weave.changes"
 """The label in which the proxy records its changes to a container's settings. It is never published."""
 REPLICATED_LABEL = "works.weave.replicated"
 """The label of a service that is meant to run on several hosts, each with its own data."""
+POSITION_OPTION = "works.weave.position"
+"""The endpoint option by which a service keeps its address: see `AttachRequested.position`."""
 SHORT_ID_SIZE = 12
 """The length of a short ID, as Docker displays it. Container names that stand in for an ID are truncated likewise."""

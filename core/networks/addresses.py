@@ -9,6 +9,9 @@ No address is allocated twice as long as the ring gives no address to two hosts,
 - The attachment is written in the step in which its address is chosen. It is the only record of that address.
 
 `core.attach.attachments` calls `wait_for`. A host keeps its slots, so only a first or further slot needs another host.
+
+A request with a position prefers the address at that position, so that a service keeps its address. Positions count
+from the top of each slot, in the order of the leases. Other requests are served from the bottom.
 """
 
 from __future__ import annotations
@@ -31,11 +34,13 @@ from core.ipam.allocation.pending_reasons import STUCK, Obstacle
 from core.ipam.slots import HOLDER, RANGE_PREFIX_MAX, SLOT_SIZE, SLOTS_MAX, addresses_of_slot, slot_block
 from core.networks.claims import SUBNET_SIZE, Claims, overlaps
 from core.networks.conflicts import conflicts
-from core.types import Address, Cidr, cidr_of
+from core.types import Address, Cidr, Subnet, cidr_of
 
 TIMER = "networks/patience"
 PATIENCE_MS = 4_000
 """How long a request waits for a slot that no host can grant. An owner that has just started connects in that time."""
+POSITION_MAX = 4 * SLOT_SIZE
+"""A higher position is ignored, because slots are scarce, and a host leases those up to the position."""
 LEASE = "networks/slot"
 """The key of the allocator's request."""
 WHY = Reason(Cause.ALLOCATE)
@@ -53,6 +58,7 @@ class _Request:
     network: str
     callback: Callback
     since_ms: int
+    position: int
 
 
 class NetworkAddresses(Component):
@@ -71,12 +77,13 @@ class NetworkAddresses(Component):
         self._is_leasing = False
         self._is_timer_set = False
 
-    def wait_for(self, key: str, network: str, callback: Callback) -> None:
+    def wait_for(self, key: str, network: str, callback: Callback, position: int = 0) -> None:
         """Call back once with an address or an error, now or later. The callback must write the attachment."""
         if problem := self._unusable_reason():
             callback(problem)
             return
-        self._pending[key] = _Request(network, callback, self._context.at.mono_ms)
+        position = position if 0 < position <= POSITION_MAX else 0
+        self._pending[key] = _Request(network, callback, self._context.at.mono_ms, position)
         self.facts_changed()
 
     def cancel_wait(self, key: str) -> None:
@@ -89,7 +96,7 @@ class NetworkAddresses(Component):
         slots = self._usable_slots()
         is_ready = slots is not None and self._zone.has_caught_up
         for key, request in tuple(self._pending.items()) if is_ready else ():
-            if slots and key in self._pending and (result := self._choose(request.network, slots)):
+            if slots and key in self._pending and (result := self._choose(request, slots)):
                 self._pending.pop(key).callback(result)
                 self._claims.refresh()
         if self._pending and (is_ready or self._allocator.mode is Mode.WAITING):
@@ -103,16 +110,20 @@ class NetworkAddresses(Component):
 
     def timer(self, _name: str) -> None:
         """Refuse the requests for which waiting does not help."""
+        # Requests that have only waited for their preferred address now take another one.
+        self.facts_changed()
         self._is_timer_set = False
         for key, request in tuple(self._pending.items()):
-            is_due = self._context.at.mono_ms >= request.since_ms + PATIENCE_MS
-            if is_due and key in self._pending and (problem := self._obstacle(request.network)):
+            if self._is_due(request) and key in self._pending and (problem := self._obstacle(request.network)):
                 self._pending.pop(key).callback(problem)
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield the conflicts among the subnets and addresses of all hosts."""
         self._claims.refresh()
         return conflicts(self._context, self._claims.current())
+
+    def _is_due(self, request: _Request) -> bool:
+        return self._context.at.mono_ms >= request.since_ms + PATIENCE_MS
 
     def _unusable_reason(self) -> str:
         universe, whole = self._context.config.universe, self._claims.range
@@ -151,8 +162,9 @@ class NetworkAddresses(Component):
         cidrs = (cidr_of(text) for record in records for text in record.addresses)
         return any(cidr.address in addresses_of_slot(slot, cidr.subnet) for cidr in cidrs)
 
-    def _choose(self, network: str, slots: list[Address]) -> tuple[Cidr] | str | None:
-        """Return a free address, or an error; None if the slots have no free address in the network."""
+    def _choose(self, request: _Request, slots: list[Address]) -> tuple[Cidr] | str | None:
+        """Return a free address, or an error; None if the request needs a further slot."""
+        network = request.network
         subnet, whole = self._claims.subnet_for(network), self._claims.range
         if subnet is None:
             return (
@@ -165,9 +177,19 @@ class NetworkAddresses(Component):
                 f"the network {network} has the subnet {subnet}, which is outside this host's --network-range {whole}: "
                 f"{SAME_RANGE}, and stop the network's containers that were started with another one"
             )
-        addresses = (Address(address) for slot in slots for address in addresses_of_slot(slot, subnet))
+        if request.position > len(slots) * SLOT_SIZE and not self._is_due(request):
+            return None
+        addresses = map(Address, self._by_preference(request.position, slots, subnet))
         address = next((address for address in addresses if not self._claims.is_used(address)), None)
         return None if address is None else (Cidr(address, subnet.prefix),)
+
+    def _by_preference(self, position: int, slots: list[Address], subnet: Subnet) -> list[int]:
+        if not position:
+            return [address for slot in slots for address in addresses_of_slot(slot, subnet)]
+        leases = sorted((it.at_ms, slot) for slot in slots if (it := self._allocator.leases.record(HOLDER, slot)))
+        ordered = [address for _, slot in leases for address in reversed(addresses_of_slot(slot, subnet))]
+        # The last positions are the least likely to be another service's.
+        return ordered[position - 1 : position] + ordered[::-1]
 
     def _lease(self, *, is_further: bool) -> None:
         assert self._block is not None, "requests are refused without it"

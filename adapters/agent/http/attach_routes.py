@@ -61,7 +61,7 @@ class AttachRoutes(AgentPart):
         container, ifname, netns = (str(form.get(name, "")) for name in ("container", "ifname", "netns"))
         multicast = str(form.get("multicast", "true")) == "true"
         names = tuple(str(name) for name in form.getall("name", []))
-        mac = str(form.get("mac", ""))
+        mac, position = str(form.get("mac", "")), str(form.get("position", ""))
         # Without the proxy nothing watches Docker, so the addresses could not be restored after a container restart.
         is_by_hand = form.get("hand") == "true" and self._settings.proxy is not None
         workload = await _workload_from_form(request, container)
@@ -76,6 +76,7 @@ class AttachRoutes(AgentPart):
             mac,
             is_by_hand=is_by_hand,
             network=str(form.get("network", "")),
+            position=int(position) if position.isdecimal() and len(position) < 10 else 0,
             workload=workload if workload.name else None,
         )
         return answer(await self._requests.submit(lambda number: replace(event, request=number)))
