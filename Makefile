@@ -126,15 +126,15 @@ constraints:
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
 demo:
-	@bench/demo_requirements.sh $@ $(VENV)
+	@demo/requirements.sh $@ $(VENV)
 	@$(MAKE) --no-print-directory --silent setup
-	@$(PY) -m bench.demo
+	@$(PY) -m demo.checks
 
 # The same hosts, left running to try things on.
 play:
-	@bench/demo_requirements.sh $@ $(VENV)
+	@demo/requirements.sh $@ $(VENV)
 	@$(MAKE) --no-print-directory --silent setup
-	@$(PY) -m bench.play
+	@$(PY) -m demo.play
 
 # Cache the programs for tests/kubernetes: downloaded if micromamba is installed, otherwise built in some minutes.
 kubernetes: $(VENV)/.ready-test
@@ -146,7 +146,7 @@ bench: $(VENV)/.ready-test
 
 # Mutation testing: plant bugs in copies of the code, and check that the simulator finds each. Takes over an hour of CPU.
 mutants: setup
-	$(PY) -m bench.mutants --jobs $(shell nproc)
+	$(PY) -m tests.mutants --jobs $(shell nproc)
 
 # Recompile the eBPF programs. The object file is in the repository, so installing needs no compiler.
 bpf: setup

@@ -1,1 +1,1 @@
-"""Benchmarks, mutation tests and the demo. These are developer tools; the product never imports them."""
+"""Benchmarks. The product never imports them."""

@@ -18,8 +18,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench.networks import Network, sh
+from tests.support import probe
 
-PROBE = (sys.executable, str(Path(__file__).parent / "probe.py"))
+PROBE = (sys.executable, probe.__file__)
 PORT = "5500"
 TCP_SECONDS = "1.5"
 PINGS = 3000

@@ -15,19 +15,17 @@ import resource
 import sys
 import time
 
-from bench.released_agent import Release
 from sim.large_network import LargeNetwork
+from tests.support.released_agent import FULL_MESH_RELEASE, Release
 
 IDLE_S = 30
-OLDER = "c0070a8d"
-"""The commit of version 0.3.0, whose hosts form a full mesh."""
 
 
 def main(size: int, scenario: str = "") -> None:
     """Run one variant of the benchmark."""
     # Nearly all objects live until the end, so garbage collection would waste half of the run time.
     gc.set_threshold(10_000_000)
-    older = Release(OLDER).start if scenario == "upgrade" else None
+    older = Release(FULL_MESH_RELEASE).start if scenario == "upgrade" else None
     network = LargeNetwork(size, with_nats=scenario == "nats", older=older)
 
     def report(text: str) -> None:

@@ -16,9 +16,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.browser import Browser
 from bench.figures import cpu_seconds
 from bench.page import FRAME_COUNT, FRAMES
+from tests.support.browser import Browser
 
 ROOT = Path(__file__).parents[1]
 SERVER = ROOT / "tests" / "unit" / "adapters" / "agent" / "web_ui" / "sample_network.py"

@@ -37,7 +37,6 @@ from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.clock import now
 from adapters.shared.options.settings import parse
-from bench.browser import Browser
 from bench.crowd import BORN, PEERS, Crowd
 from bench.figures import cpu_seconds
 from core.config import Recovered
@@ -48,6 +47,7 @@ from core.replica import Replica
 from core.types import ShortId, Ticket
 from crdt.fact import Delta, Origin
 from crdt.store import Joined
+from tests.support.browser import Browser
 
 T = TypeVar("T")
 CHANGE_S = 1.0

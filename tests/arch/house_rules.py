@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-PACKAGES = ("crdt", "core", "datapath", "adapters", "sim", "bench")
+PACKAGES = ("crdt", "core", "datapath", "adapters", "sim", "bench", "demo")
 PURE = ("crdt", "core")
 PROJECT = frozenset((*PACKAGES, "tests"))
 
@@ -26,10 +26,13 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "sim": frozenset({"sim", "core", "crdt"}),
     # Nothing imports bench, so it may import any package that it measures.
     "bench": frozenset({"bench", "crdt", "core", "datapath", "adapters", "sim"}),
+    "demo": frozenset({"demo", "core", "adapters"}),
 }
 """What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
 """Campaigns may run on a Dask cluster. Dask is an optional extra, so it is imported only on demand."""
+DEVELOPER_TOOLS = ("bench/", "demo/")
+"""These are not installed, so they may use the helpers in `tests/support`."""
 COMPOSITION_ROOT = "adapters/agent/wiring/"
 """The only directory of adapters that may import the datapath."""
 COMMAND = "adapters/command/cli.py"
@@ -141,6 +144,8 @@ def _other_program(path: str, item: Import) -> str:
 def _is_exception(path: str, top: str, item: Import) -> bool:
     if path.startswith(COMPOSITION_ROOT):
         return top == "datapath"
+    if path.startswith(DEVELOPER_TOOLS):
+        return item.module.split(".")[:2] == ["tests", "support"]
     if path == CLUSTER_ENGINE:
         return top == "distributed" and item.is_lazy
     return path == COMMAND and top == "sim" and item.is_lazy

@@ -12,9 +12,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench import browser as browsers
-from bench.browser import Browser
 from tests.docs.machines import HOSTS, Machines, Shell
+from tests.support import browser as browsers
+from tests.support.browser import Browser
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains

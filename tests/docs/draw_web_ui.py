@@ -6,10 +6,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.browser import Browser
 from tests.docs.examples import examples
 from tests.docs.home_network import SERVER, home_network
 from tests.docs.tutorial_reader import PAGE, follow
+from tests.support.browser import Browser
 
 SETTLE_S = 12.0
 """Long enough for the hosts at home to connect over their LAN, and for the map to settle."""

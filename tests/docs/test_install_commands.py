@@ -12,6 +12,6 @@ INSTALLS_DOCKER = re.compile(
 
 
 def test_no_page_message_or_dependency_installs_docker() -> None:
-    sources = (path for name in ("adapters", "bench", "packaging") for path in (ROOT / name).rglob("*.py"))
+    sources = (path for name in ("adapters", "bench", "demo", "packaging") for path in (ROOT / name).rglob("*.py"))
     files = (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), *sources)
     assert [file for file in files if INSTALLS_DOCKER.search(file.read_text("utf-8"))] == []

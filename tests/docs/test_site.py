@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
-from bench import browser as browsers
+from tests.support import browser as browsers
 
 ROOT = Path(__file__).parents[2]
 FIRST_RESULTS = {

@@ -1,4 +1,4 @@
-"""Injects a known bug at run time, for tests of the simulator's failure reports. `bench/mutants` lists many more."""
+"""Injects a known bug at run time, for tests of the simulator's failure reports. `tests/mutants` lists many more."""
 
 from __future__ import annotations
 

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.storage.journal_file import JournalFile
-from bench.released_agent import Release
 from core.config import Config, Recovered
 from core.effects import Persist, Send
 from core.events import Event, LinkUp, Persisted, Received, Started
@@ -32,6 +31,7 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import ReplicaLike
 from sim.world.names import peer_name
+from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_7_0
 
 LIMIT = 5

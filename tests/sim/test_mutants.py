@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench.mutants.mutant import Edit, Mutant, mutants
-from bench.mutants.trial import Broken, Control, attempt
+from tests.mutants.mutant import Edit, Mutant, mutants
+from tests.mutants.trial import Broken, Control, attempt
 
 SEEDS_MAX = 60
 QUICK = (

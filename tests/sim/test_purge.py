@@ -7,7 +7,6 @@ from dataclasses import replace
 
 import pytest
 
-from bench.released_agent import Release
 from core.config import PURGE_MS as DAY_MS
 from core.effects import Send
 from core.events import Allocate
@@ -42,6 +41,7 @@ from sim.actions import (
 from sim.faults.ageing import YEARS_MS
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
+from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_7_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 

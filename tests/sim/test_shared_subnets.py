@@ -8,7 +8,6 @@ from itertools import pairwise
 
 import pytest
 
-from bench.released_agent import Release
 from core.effects import Dial
 from core.events import Connect, Forget, Received, UnderlayChanged
 from core.facts.types import ForgottenRecord, SubnetPeerRecord
@@ -37,6 +36,7 @@ from sim.generate import draw
 from sim.run import play
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
+from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_8_0
 from tests.unit.sim.watched import SimulatedNetwork
 

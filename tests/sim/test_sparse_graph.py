@@ -8,8 +8,6 @@ from itertools import permutations, product
 
 import pytest
 
-from bench.large_network import OLDER
-from bench.released_agent import Release
 from core.config import SeedMode
 from core.facts.types import LinkRecord, TargetRecord
 from core.mesh.connections.configured_targets import SINGLE_MAX
@@ -22,6 +20,7 @@ from sim.run import Run, play
 from sim.scenario import Scenario, Step
 from sim.world.packets import EVERYBODY, Arp
 from tests.sim.rare import hosts
+from tests.support.released_agent import FULL_MESH_RELEASE, Release
 
 COUNT = 7
 
@@ -180,9 +179,9 @@ def test_hosts_that_all_target_each_other_keep_few_connections_and_show_no_failu
 
 def test_rolling_upgrade_from_an_older_release_turns_a_full_mesh_sparse() -> None:
     try:
-        older = Release(OLDER)
+        older = Release(FULL_MESH_RELEASE)
     except subprocess.CalledProcessError:
-        pytest.skip(f"this copy of the repository lacks the commit {OLDER}")
+        pytest.skip(f"this copy of the repository lacks the commit {FULL_MESH_RELEASE}")
     network = LargeNetwork(12, older=older.start)
     for host in network.world.hosts:
         host.config = replace(host.config, full_mesh_max=3, circles=2)

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab, command
-from bench import browser as browsers
-from bench.browser import Browser, BrowserError
+from tests.support import browser as browsers
+from tests.support.browser import Browser, BrowserError
 from tests.support.labs import consensus, lab_file, quiet_lab
 
 pytestmark = [

@@ -43,7 +43,7 @@ from tests.kernel.datapath_world import (
 )
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-PROBE = str(Path(__file__).parents[3] / "bench" / "probe.py")
+PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 
 
 @pytest.fixture(scope="module")

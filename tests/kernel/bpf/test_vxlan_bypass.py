@@ -20,7 +20,7 @@ from datapath.netlink import changes
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-PROBE = str(Path(__file__).parents[3] / "bench" / "probe.py")
+PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 OVERLAY = f"vxlan-{PORT}"
 HEADERS = 28
 """The size of the IPv4 and ICMP headers in bytes."""

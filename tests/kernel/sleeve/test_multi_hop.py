@@ -37,7 +37,7 @@ from tests.kernel.sleeve_world import (
 )
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-PROBE = str(Path(__file__).parents[3] / "bench" / "probe.py")
+PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 UNKNOWN_MAC = "02:00:00:00:77:01"
 MACS = {number: f"02:00:00:00:02:{number:02x}" for number in (1, 2, 3)}
 """The containers' MAC addresses."""

@@ -16,8 +16,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench import browser as browsers
-from bench.browser import Browser
+from tests.support import browser as browsers
+from tests.support.browser import Browser
 
 pytestmark = pytest.mark.skipif(
     browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"

@@ -23,7 +23,7 @@ def test_demo_names_what_is_missing(tmp_path: Path, program: str, script: str, r
     for name, text in {"python": "true", program: script}.items():
         (tmp_path / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (tmp_path / "bin" / name).chmod(0o755)
-    command = (ROOT / "bench/demo_requirements.sh", "demo", tmp_path)
+    command = (ROOT / "demo/requirements.sh", "demo", tmp_path)
     result = subprocess.run(command, env={"PATH": f"{tmp_path}/bin:/usr/bin:/bin"}, capture_output=True, text=True)
     assert result.returncode == 1
     assert reason in result.stderr

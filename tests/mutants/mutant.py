@@ -92,7 +92,7 @@ def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
         if count != 1:
             raise Outdated(
                 f"mutant {mutant.name}: its old text occurs {count} times in {edit.file}, and must occur once; "
-                f"the code has changed, so change bench/mutants/{mutant.topic}.toml:\n{edit.old}"
+                f"the code has changed, so change tests/mutants/{mutant.topic}.toml:\n{edit.old}"
             )
         texts[edit.file] = text.replace(edit.old, edit.new)
     yield from texts.items()

@@ -1,4 +1,4 @@
-"""A small traffic generator and receiver, which the benchmarks and the demo run in a container's network namespace.
+"""A small traffic generator and receiver, which tests, benchmarks and the demo run in a container's namespace.
 
     probe.py listen GROUP PORT DEVICE        join a multicast group, and count UDP datagrams by payload until SIGTERM
     probe.py say ADDRESS PORT DEVICE TEXT    send one UDP datagram, which may be a broadcast or multicast

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from bench.mutants import __main__ as command
-from bench.mutants.mutant import Edit, Mutant
-from bench.mutants.trial import Verdict
+from tests.mutants import __main__ as command
+from tests.mutants.mutant import Edit, Mutant
+from tests.mutants.trial import Verdict
 
 MUTANT = Mutant("off-by-one", "One too many.", (Edit("core/a.py", "1", "2"),), "ring", by=("I2",))
 SURVIVOR = Mutant("slow", "Twice the work.", (Edit("core/a.py", "1", "2"),), "ring", survives="only slower")

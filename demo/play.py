@@ -14,7 +14,7 @@ import sys
 
 from adapters.command.lab.file import LabError, load, renamed
 from adapters.command.lab.hosts import Lab
-from bench.demo import LAB_FILE, agent_of
+from demo.checks import LAB_FILE, agent_of
 
 PAGE = ("127.0.0.1", 6784)
 WHAT_TO_TRY = """
@@ -43,7 +43,7 @@ def main() -> int:
         print(f"play: {error}".replace("'weave ", "'.venv/bin/weave "), file=sys.stderr)
         return 1
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        relay = lab.command("A", sys.executable, "-m", "bench.play", "relay")
+        relay = lab.command("A", sys.executable, "-m", "demo.play", "relay")
         nowhere = subprocess.DEVNULL
         subprocess.Popen(relay, stdin=listener, stdout=nowhere, stderr=nowhere, start_new_session=True)
         print(WHAT_TO_TRY.format(port=listener.getsockname()[1], pid=agent_of(lab, "B")))

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from threading import Lock
 from typing import Any
 
-from bench.mutants.mutant import Mutant, plant
+from tests.mutants.mutant import Mutant, plant
 
 WORKER = Path(__file__).parent / "worker.py"
 STDERR_SHOWN = 2000

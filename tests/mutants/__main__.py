@@ -1,6 +1,6 @@
 """`make mutants`: checks that the simulator detects deliberately injected bugs (mutants).
 
-    python -m bench.mutants [--only NAME]... [--seeds MAX] [--jobs N]
+    python -m tests.mutants [--only NAME]... [--seeds MAX] [--jobs N]
 
 Each mutant is applied to a copy of the code, which is then simulated with one random seed after another. The output
 shows the first seed that failed, and the violated invariant. The exit status is 1 if a mutant goes undetected
@@ -16,8 +16,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from bench.mutants.mutant import Mutant, Outdated, mutants
-from bench.mutants.trial import Broken, Control, Verdict, attempt
+from tests.mutants.mutant import Mutant, Outdated, mutants
+from tests.mutants.trial import Broken, Control, Verdict, attempt
 
 VIOLATION_SHOWN = 70
 FEW = 1000
@@ -39,7 +39,7 @@ def main(arguments: list[str]) -> int:
 
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
-        prog="python -m bench.mutants", description="Test the simulator with injected bugs."
+        prog="python -m tests.mutants", description="Test the simulator with injected bugs."
     )
     parser.add_argument("--only", metavar="NAME", action="append", default=[], help="try this mutant; may be repeated")
     parser.add_argument("--seeds", metavar="MAX", type=int, help="seeds per mutant, overriding its own limit")

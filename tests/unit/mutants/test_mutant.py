@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.mutants.mutant import Edit, Mutant, Outdated, changed, mutants, plant
 from sim.run import PROFILES
+from tests.mutants.mutant import Edit, Mutant, Outdated, changed, mutants, plant
 
 COUNT_MIN = 20
 INVARIANTS = (*(f"I{number}" for number in range(1, 12)), "I15", "I22", "I23", "I24", "I25", "I26", "crash")

@@ -25,9 +25,10 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import LabError, load
 from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_process import running_pid
+from tests.support import probe
 
 LAB_FILE = Path(__file__).resolve().parent.parent / "docs" / "tutorial" / "demo.toml"
-PROBE = (sys.executable, str(Path(__file__).resolve().parent / "probe.py"))
+PROBE = (sys.executable, probe.__file__)
 HOSTS = ("A", "B", "C")
 DEVICE = "ethwe"
 GROUP = "224.1.2.3"

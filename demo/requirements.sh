@@ -1,7 +1,7 @@
 #!/bin/sh
 # Refuse a system on which the demo cannot run, before minutes are spent on installing it.
 #
-# Usage: bench/demo_requirements.sh MAKE_TARGET VENV_DIRECTORY
+# Usage: demo/requirements.sh MAKE_TARGET VENV_DIRECTORY
 target=$1 venv=$2
 
 refuse() {
