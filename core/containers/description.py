@@ -106,6 +106,8 @@ class Description:
     """It is stopped, and Docker will restart it after a delay."""
     restart_count: int = 0
     """How often its restart policy has restarted it since it was last started in another way."""
+    exposed: tuple[str, ...] = ()
+    """Its first exposed ports, for display."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -106,6 +106,7 @@ class Inventory(Component):
             networks=networks if len(attached) != 1 or _has_named(container) else (),
             needs=needed_names(description, domain) if is_connected else (),
             image=image_digest(description.image) if is_connected and description.image else "",
+            exposed=description.exposed if is_connected else (),
         )
 
     def _write(self, ident: str, before: ContainerRecord | None, record: ContainerRecord | None) -> None:

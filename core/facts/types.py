@@ -33,6 +33,8 @@ OMITTED_AT_DEFAULT = frozenset(
     (
         "by_shared_subnet",
         "dialable",
+        "encryption",
+        "exposed",
         "has_succeeded",
         "image",
         "is_crash_looping",
@@ -85,6 +87,8 @@ class LinkRecord:
     by_shared_subnet: bool = False
     """The connection uses a subnet that both ends are on. The address may mean another machine elsewhere, so discovery
     ignores it."""
+    encryption: str = ""
+    """`on` or `off` for container traffic, for display; empty without a password, and up to version 0.9.0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -502,6 +506,8 @@ class ContainerRecord:
     """Docker keeps restarting it. This stays set during its short runs."""
     is_replicated: bool = False
     """Its service is meant to run on several hosts, each with its own data."""
+    exposed: tuple[str, ...] = ()
+    """Its first exposed ports, `80/tcp` each, for display."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -114,6 +114,7 @@ class Problem(StrEnum):
     JOB_FAILING = "job-failing"
     CONFIGURATION = "configuration"
     DOCKER_PROXY_DOWN = "docker-proxy-down"
+    DOCKER_PLUGIN_DOWN = "docker-plugin-down"
     DOCKER_PROXY_ACCESS = "docker-proxy-access"
     DOCKER_NETWORK_OUTDATED = "docker-network-outdated"
     DOCKER_IPAM = "docker-ipam"

@@ -54,6 +54,8 @@ WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
 """Label with the directory of a Compose project."""
 DEPENDENCIES_MAX = 100
 """More than any Compose file has, and few enough for one fact."""
+PORTS_SHOWN_MAX = 8
+"""An image may expose a range of thousands."""
 DEFAULT_BRIDGE_MODES = ("", "default", "bridge")
 RTMIN, RTMAX = 34, 64
 """Docker's numbers of the real-time signals."""
@@ -106,6 +108,7 @@ class Describer:
         is_proxied = container.entrypoint[:1] == (SHIM,)
         is_proxied |= self.all_containers and container.network_mode in DEFAULT_BRIDGE_MODES
         is_on_ours, labels = any(item.is_ours for item in endpoints), self._shared_labels(container)
+        ports = tuple(sorted(dict.fromkeys(map(_port, container.exposed_ports))))
         timeout_s = STOP_TIMEOUT_S if container.stop_timeout_s is None else container.stop_timeout_s
         return replace(
             named(container, self.domain),
@@ -114,7 +117,8 @@ class Describer:
             endpoints=endpoints,
             has_volume=any(_is_local_data(mount, container.labels.get(WORKING_DIR, "")) for mount in container.mounts),
             labels=labels,
-            ports=tuple(sorted(dict.fromkeys(map(_port, container.exposed_ports)))) if labels else (),
+            ports=ports if labels else (),
+            exposed=ports[:PORTS_SHOWN_MAX],
             image=_text(container.image_name),
             depends_on=_dependencies(container),
             namespace=policy_namespace(container.labels) if is_on_ours else "",
