@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from core.component import Component
 from core.containers.description import READY, STOPPED, STOPPING, UNKNOWN, Description, Endpoint
 from core.containers.flap_damping import FlapDamping
+from core.containers.runs import Runs
 from core.context import Context
 from core.defaults import IFNAME
 from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainersListed, ContainerStarted
@@ -29,7 +30,7 @@ from crdt.fact import STREAM_FACTS_MAX
 
 TIMER = "containers/"
 """The timer of a container's hold-down; its ID follows."""
-STOP_TIMER, LIST_TIMER = f"{TIMER}stopping/", f"{TIMER}listed"
+STOP_TIMER, RESTART_TIMER, LIST_TIMER = f"{TIMER}stopping/", f"{TIMER}restarted/", f"{TIMER}listed"
 SURVIVED_MS = 60_000
 """How long after its stop timeout a container that still runs is ready again. `docker stop` would have killed it."""
 DESCRIBED_MS = 15_000
@@ -55,6 +56,7 @@ class Container:
     has_started: bool = False
     """This agent has seen it start, or join a network."""
     damping: FlapDamping = field(default_factory=FlapDamping)
+    runs: Runs = field(default_factory=Runs)
 
     @property
     def state(self) -> str:
@@ -76,7 +78,10 @@ class Tracker(Component):
         self._context = context
         self._changed_keys = context.facts.watch_keys((AttachmentRecord, ContainerRecord))
         published = {read_container_key(key): record for key, record in context.facts.of(context.me, ContainerRecord)}
-        self._containers = {ident: Container(holders=record.holders) for ident, record in published.items()}
+        self._containers = {
+            ident: Container(holders=record.holders, runs=Runs(record.has_succeeded))
+            for ident, record in published.items()
+        }
         self._by_holder: dict[str, str] = {}
         self._sidecars = _sidecars_of(published)
         """For each container that shares another's network namespace, the other's ID."""
@@ -132,6 +137,7 @@ class Tracker(Component):
         """Forget the signals of a container's previous run. Its state changes with its next description."""
         if container := self._entry(event.container):
             container.signals.clear()
+            container.runs.started()
             container.has_started = True
 
     def missing(self, event: ContainerMissing) -> None:
@@ -143,6 +149,7 @@ class Tracker(Component):
         existing = frozenset(event.containers)
         for ident, container in tuple(self._containers.items()):
             container.signals.clear()
+            container.runs.events_missed()
             if ident not in existing:
                 self._forget(ident)
         if self._awaited is None:
@@ -156,13 +163,16 @@ class Tracker(Component):
         self.listed(ContainersListed(()))
 
     def timer(self, name: str) -> None:
-        """End the wait for descriptions, or for a container's exit, or its hold-down."""
+        """End the wait for descriptions, or for a container's exit or next crash, or its hold-down."""
         ident = name.rpartition("/")[2]
         if name == LIST_TIMER:
             self._awaited = OrderedSet()
         elif ident in self._containers and name.startswith(STOP_TIMER):
             self._containers[ident].signals.clear()
             self._update_state(ident, is_signalled=False)
+        elif ident in self._containers and name.startswith(RESTART_TIMER):
+            self._containers[ident].runs.settled()
+            self._pending.add(ident)
         elif ident in self._containers:
             self._containers[ident].damping.hold_ended()
             self._pending.add(ident)
@@ -193,10 +203,12 @@ class Tracker(Component):
         self._pending.add(ident)
         if description is None or description.state == UNKNOWN:
             return
-        state = description.state
+        state, has_stop_signal = description.state, description.stop_signal in container.signals
+        if settle_ms := container.runs.report(description, has_stop_signal=has_stop_signal):
+            self._context.timer(RESTART_TIMER + ident, settle_ms)
         if state != STOPPED and description.ignores_health:
             state = READY
-        elif state != STOPPED and description.stop_signal in container.signals:
+        elif state != STOPPED and has_stop_signal:
             if description.stop_timeout_s >= 0 and (is_signalled or container.state != STOPPING):
                 self._context.timer(STOP_TIMER + ident, description.stop_timeout_s * 1000 + SURVIVED_MS)
             state = STOPPING

@@ -38,7 +38,7 @@ class ContainerWatcher(EventWatcher):
 
     KINDS = ("container", "network")
     ACTIONS = (
-        *("create", "start", "kill", "die", "destroy", "rename", "pause", "unpause", "health_status"),
+        *("create", "start", "kill", "die", "stop", "destroy", "rename", "pause", "unpause", "health_status"),
         *("connect", "disconnect"),
     )
 
@@ -95,10 +95,11 @@ class ContainerWatcher(EventWatcher):
         stored = await asyncio.to_thread(stored_container, join.directory, join.container)
         if stored is None:
             return
+        joining = await asyncio.to_thread(self.describer.describe_joining, stored, self._known_networks(stored), join)
         if not is_running(stored):
             self._starting.add(stored.id)
         self._report(ContainerStarted(stored.id))
-        self._report(ContainerInspected(self.describer.describe_joining(stored, self._known_networks(stored), join)))
+        self._report(ContainerInspected(joining))
         if self.is_connected and is_running(stored):
             # The start may have ended before the plugin identified the container.
             self.begin(self._inspect, stored.id)
@@ -120,7 +121,7 @@ class ContainerWatcher(EventWatcher):
             self._report(ContainerMissing(container))
             return
         networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
-        self._report(ContainerInspected(self.describer.describe(inspected, networks)))
+        self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
 
     def _known_networks(self, container: DockerContainer) -> Networks:
         """Return a container's networks without a request to Docker."""
