@@ -27,6 +27,7 @@ class Network(NamedTuple):
     wants_relay: bool = True
     is_named: bool = False
     """It spans hosts by its name."""
+    is_bridge: bool = False
 
 
 class Join(NamedTuple):
@@ -55,7 +56,8 @@ def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:
     """Return the properties of a network that Docker has inspected."""
     wants_relay = str((details.get("Options") or {}).get(DNS)) not in FALSE
     name, is_named = str(details.get("Name")), details.get("Driver") == NAMED_DRIVER
-    return Network(name, is_ours(details, drivers), bool(details.get("Internal")), wants_relay, is_named)
+    is_internal, is_bridge = bool(details.get("Internal")), details.get("Driver") == "bridge"
+    return Network(name, is_ours(details, drivers), is_internal, wants_relay, is_named, is_bridge)
 
 
 def is_ours(network: Json, drivers: Collection[str] = DRIVERS) -> bool:
