@@ -16,7 +16,6 @@ from __future__ import annotations
 import fcntl
 import json
 import os
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import asdict, dataclass, field, replace
@@ -30,6 +29,7 @@ from adapters.shared.atomic_file import atomic_update, sync_directory, temporary
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.tls import Tls
 from adapters.shared.options import newer_options
+from adapters.shared.options.go_flags import name_of
 from adapters.shared.password import PasswordError, from_key_file, keys_of, stretched
 from core.defaults import RUNTIME_DIRECTORY
 
@@ -69,6 +69,16 @@ class Launch(NamedTuple):
     """The working directory, for relative paths."""
     has_key: bool
     resume: bool
+
+    def with_newer_options(self, saved: Launch | None) -> Launch:
+        """Return the launch of a running agent with the saved options that its version, or this one, does not know."""
+        if saved is None:
+            return self
+        names = [*map(name_of, newer_options.split(self.words)[1])]
+        missing = [option for option in newer_options.split(saved.words)[1] if name_of(option) not in names]
+        variables = {name: value for name, value in self.variables.items() if name != newer_options.VARIABLE}
+        variables |= {name: value for name, value in saved.variables.items() if name == newer_options.VARIABLE}
+        return self._replace(words=[*missing, *self.words], variables=variables)
 
 
 class Encryption(StrEnum):
@@ -346,9 +356,7 @@ def _to_json(config: SavedConfig) -> bytes:
 
 def _launch_to(launch: Launch) -> dict[str, object]:
     words, newer = newer_options.split(launch.words)
-    variables = {name: value for name, value in launch.variables.items() if name != newer_options.VARIABLE}
-    variables |= {newer_options.VARIABLE: shlex.join(newer)} if newer else {}
-    return launch._replace(words=words, variables=variables)._asdict()
+    return launch._replace(words=words, variables=newer_options.pack(newer, launch.variables))._asdict()
 
 
 def _launch_from(values: dict[str, Any]) -> Launch:  # JSON of any kind
@@ -358,8 +366,7 @@ def _launch_from(values: dict[str, Any]) -> Launch:  # JSON of any kind
         raise TypeError("a field has the wrong type")
     if not all(isinstance(text, str) for text in (*launch.words, *launch.found, *launch.variables.values())):
         raise TypeError("an option or variable is not a string")
-    variables = dict(launch.variables)
-    newer = newer_options.known(shlex.split(variables.pop(newer_options.VARIABLE, "")))
+    newer, variables = newer_options.unpack(launch.variables)
     return launch._replace(words=[*newer, *launch.words], variables=variables)
 
 

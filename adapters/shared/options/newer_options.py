@@ -1,12 +1,13 @@
 """Keeps the options that earlier releases lack out of the arguments that are saved, so that a downgrade still starts.
 
 An agent refuses an unknown option, but ignores an unknown variable. Such options are therefore saved in a variable, and
-have no effect while the host runs a version that does not read it.
+have no effect while the host runs a version that does not know them. Those of a later version stay in the variable.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import shlex
+from collections.abc import Mapping, Sequence
 
 from adapters.shared.options.go_flags import LaunchArguments, name_of
 
@@ -27,6 +28,15 @@ def split(args: Sequence[str]) -> tuple[list[str], list[str]]:
     return older, newer
 
 
-def known(options: Iterable[str]) -> list[str]:
-    """Return the options that are newer, but not from a later version than this one."""
-    return [option for option in options if option.startswith("-") and name_of(option)[2:] in TAKES_VALUE]
+def unpack(variables: Mapping[str, str]) -> tuple[list[str], dict[str, str]]:
+    """Return the saved options that this version knows, and the variables with the others. Raises: ValueError."""
+    options = shlex.split(variables.get(VARIABLE, ""))
+    known = [option for option in options if option.startswith("-") and name_of(option)[2:] in TAKES_VALUE]
+    rest = {name: value for name, value in variables.items() if name != VARIABLE}
+    return known, pack([option for option in options if option not in known], rest)
+
+
+def pack(options: Sequence[str], variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables with further options saved in them."""
+    saved = f"{shlex.join(options)} {variables.get(VARIABLE, '')}".strip()
+    return {**variables, **({VARIABLE: saved} if saved else {})}

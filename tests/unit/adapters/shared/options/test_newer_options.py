@@ -46,7 +46,16 @@ def test_newer_options_are_saved_outside_the_arguments(tmp_path: Path, monkeypat
 
     from_later_version = (tmp_path / "launch").read_text().replace("--ephemeral", "--ephemeral --unheard-of=1")
     (tmp_path / "launch").write_text(from_later_version)
-    assert saved_config.unit_launch() == launch
+    assert saved_config.unit_launch().words == ARGS
+    saved_config.write_unit_launch(saved_config.unit_launch(), None)
+    assert (tmp_path / "launch").read_text() == from_later_version
+
+
+def test_upgrade_restores_the_saved_options_that_the_running_version_does_not_know() -> None:
+    later = {newer_options.VARIABLE: "--unheard-of=1"}
+    saved = Launch(["--network-range=10.64.0.0/12", *ARGS], [], later, "/", has_key=False, resume=False)
+    running = saved._replace(words=ARGS, variables={newer_options.VARIABLE: "--network-range=10.64.0.0/12"})
+    assert running.with_newer_options(saved) == saved
 
 
 def test_options_of_the_last_run_are_those_of_whichever_version_ran_last(tmp_path: Path) -> None:
