@@ -176,8 +176,20 @@ class Registry(Component):
 
         If the container has neither a name's address nor a replacement for it, the name stays saved for the next start.
         """
-        container, universe = command.container, self._context.config.universe
         self._context.answer(request)
+        if self._restore(command.container, command.addresses):
+            self._kept.back(command.container)
+
+    def endpoints_changed(self, container: str, before: tuple[Address, ...], after: tuple[Address, ...]) -> None:
+        """Let the manually added names of a container follow its addresses on the plugin's networks."""
+        if any(address not in after for address in before) and self._local_names.find(Selection(container)):
+            self.container_gone(container, before, is_removed=False)
+        if after:
+            self._restore(container, tuple(map(address_text, after)))
+
+    def _restore(self, container: str, docker_addresses: tuple[str, ...]) -> bool:
+        """Register the saved names of a container; return False if there is no room for all."""
+        universe = self._context.config.universe
         for kept, record in tuple(self._kept.names(container)):
             if not isinstance(record, Record) or record.container != container:
                 continue
@@ -187,7 +199,7 @@ class Registry(Component):
                     address = self._kept.present(container, Address(record.address))
                 elif universe is not None and Address(record.address) in universe:
                     # The address is in a network of Docker's, where another container may have it by now.
-                    address = address if address_text(Address(record.address)) in command.addresses else None
+                    address = address if address_text(Address(record.address)) in docker_addresses else None
                 if address is None:
                     continue
                 record = replace(record, address=address)
@@ -195,10 +207,10 @@ class Registry(Component):
             excess = self._excess(((key, record),))
             if excess:
                 self._context.log(LogLevel.WARNING, f"cannot restore name {record.name} of {container}: {excess}")
-                return
+                return False
             self._write(key, record)
             self._kept.drop(kept)
-        self._kept.back(container)
+        return True
 
     def cancelled(self, event: RequestCancelled) -> None:
         """Drop the response to a client that has disconnected. The removal stays in effect."""
