@@ -108,6 +108,8 @@ class Description:
     """How often its restart policy has restarted it since it was last started in another way."""
     exposed: tuple[str, ...] = ()
     """Its first exposed ports, for display."""
+    bridges: tuple[str, ...] | None = None
+    """Its user-defined bridge networks, while it runs; None in recordings up to version 0.9.0."""
 
 
 @dataclass(frozen=True, slots=True)

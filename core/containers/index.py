@@ -12,7 +12,7 @@ from typing import TypeVar
 from core.containers.description import READY, STATES
 from core.facts.index import FactIndex
 from core.facts.keys import container_key, inventory_key, peer_key, read_container_key
-from core.facts.types import ContainerRecord, InventoryRecord, PeerRecord
+from core.facts.types import ContainerRecord, InventoryRecord, LocalContainerRecord, PeerRecord
 from core.types import Address, PeerName, cidr_of
 
 T = TypeVar("T")
@@ -91,6 +91,11 @@ def all_containers(facts: FactIndex) -> Iterator[Changed]:
     for peer, _, _ in facts.all(InventoryRecord):
         if _is_current(facts, peer):
             yield from ((peer, read_container_key(key), record) for key, record in facts.of(peer, ContainerRecord))
+
+
+def local_containers(facts: FactIndex) -> Iterator[tuple[PeerName, LocalContainerRecord]]:
+    """Yield the containers of `core.containers.local_containers`, with their hosts. O(containers)."""
+    return ((peer, record) for peer, _, record in facts.all(LocalContainerRecord) if _is_current(facts, peer))
 
 
 def by_holder(facts: FactIndex) -> dict[tuple[str, str], ContainerRecord]:

@@ -1,8 +1,9 @@
 """Publishes what Docker knows about this host's containers on the network: readiness, project and other interfaces.
 
 A container is published while it is attached, or runs in the network namespace of one that is. A stopped one is
-published only if it reserves DNS names, so that they do not resolve to another project in the meantime. The facts are a
-function of `core.containers.tracker`, and change in the same commit as the attachments.
+published only if it reserves DNS names, so that they do not resolve to another project in the meantime, or if it is a
+completed job or in a crash loop. The facts are a function of `core.containers.tracker`, and change in the same commit
+as the attachments.
 
 The facts are optional: they leave room in this host's stream for addresses and names.
 """
@@ -15,6 +16,7 @@ from core.component import Component
 from core.containers import shared_labels
 from core.containers.description import STOPPED, UNKNOWN, Description
 from core.containers.images import image_digest
+from core.containers.local_containers import LocalContainers
 from core.containers.names import group_of, needed_names, network_label, reserved_names
 from core.containers.shared_labels import DISABLED, NO_ROOM
 from core.containers.tracker import Container, Tracker
@@ -37,6 +39,7 @@ class Inventory(Component):
     def __init__(self, context: Context, tracker: Tracker) -> None:
         self._context = context
         self._tracker = tracker
+        self._local = LocalContainers(context, tracker)
         self._changed: OrderedSet[str] = OrderedSet()
         self._left_out: OrderedSet[str] = OrderedSet()
         """The containers whose state or labels wait for room in the stream."""
@@ -52,6 +55,7 @@ class Inventory(Component):
     def facts_changed(self) -> None:
         """Publish the containers whose descriptions or attachments have changed."""
         context = self._context
+        self._local.update()
         self._changed.add_all(self._tracker.changed)
         if self._left_out and context.size_left > max(RESERVED_SIZE, self._left_out_at_size):
             self._changed.update(self._left_out)
@@ -78,17 +82,18 @@ class Inventory(Component):
     def _record(self, container: Container, description: Description) -> ContainerRecord | None:
         """Publish or withdraw the labels of a container, and return its fact; None if it needs none."""
         context, attached, domain = self._context, container.attachments, self._context.config.domain
-        owner = self._tracker.network_owner(description.id) if description.state != STOPPED else None
-        networks = _networks(container if attached or owner is None else owner)
+        owner = self._tracker.network_owner(description.id)
+        networks = _networks(container if attached or owner is None or description.state == STOPPED else owner)
         is_connected = bool(attached or networks)
         reserved = _reserved(container, description, domain) if attached or description.is_member else ()
-        if not is_connected and not reserved:
+        if not (is_connected or reserved or _has_outcome(container, description, owner)):
             return None
         others = [
             item
             for item in container.endpoints
             if attached and not item.is_ours and item.holder not in attached and (item.cidr or item.has_gateway)
         ]
+        is_single = len(attached) == 1 and not _has_named(container)
         return ContainerRecord(
             name=description.name,
             state=container.state if is_connected else STOPPED,
@@ -103,9 +108,13 @@ class Inventory(Component):
             at_ms=context.at.wall_ms,
             holders=tuple(attached),
             addresses=_addresses(container),
-            networks=networks if len(attached) != 1 or _has_named(container) else (),
+            networks=() if is_single else networks,
+            network=_custom_network(container) if is_single else "",
             needs=needed_names(description, domain) if is_connected else (),
             image=image_digest(description.image) if is_connected and description.image else "",
+            has_succeeded=container.runs.has_succeeded,
+            is_crash_looping=container.runs.is_crash_looping,
+            is_replicated=description.is_replicated,
             exposed=description.exposed if is_connected else (),
         )
 
@@ -154,7 +163,7 @@ class Inventory(Component):
         context = self._context
         record = InventoryRecord(context.config.version)
         is_declared = context.facts.get(context.me, inventory_key(), InventoryRecord) == record
-        if not is_declared and context.facts.of(context.me, ContainerRecord):
+        if not is_declared and (self._local.published or context.facts.of(context.me, ContainerRecord)):
             context.write(put(inventory_key(), record))
 
     def _delete(self, ident: str) -> None:
@@ -173,7 +182,20 @@ def _kept(before: ContainerRecord, container: Container, owner: Container | None
     record = replace(before, holders=tuple(container.attachments), addresses=_addresses(container), networks=networks)
     if record.holders or networks:
         return record
-    return replace(record, state=STOPPED, needs=()) if record.reserved else None
+    return replace(record, state=STOPPED, needs=()) if record.reserved or record.has_succeeded else None
+
+
+def _has_outcome(container: Container, description: Description, owner: Container | None) -> bool:
+    """Return whether a member, or a member's sidecar, is a completed Compose job or in a crash loop."""
+    is_member = ((owner.description if owner else None) or description).is_member
+    return is_member and (
+        container.runs.is_crash_looping or (container.runs.has_succeeded and bool(description.service))
+    )
+
+
+def _custom_network(container: Container) -> str:
+    names = (item.network for item in container.endpoints if item.holder in container.attachments)
+    return next((name for name in names if name != DOCKER_NETWORK), "")
 
 
 def _reserved(container: Container, description: Description, domain: str) -> tuple[str, ...]:

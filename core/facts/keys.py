@@ -27,6 +27,7 @@ KEPT_PREFIX = "kept"
 """Without a slash, so that it also matches hashed keys, which keep only the first four characters."""
 LABELS_PREFIX = "labels/"
 LINK_PREFIX = "link/"
+LOCAL_CONTAINER_PREFIX = "local/"
 NAME_PREFIX = "dns/"
 PEER_PREFIX = "peer/"
 POLICY_PREFIX = "policy/"
@@ -283,6 +284,16 @@ def container_key(container: str) -> str:
 def read_container_key(key: str) -> str:
     """Return the container's ID."""
     return _after(CONTAINER_PREFIX, key)
+
+
+def local_container_key(container: str) -> str:
+    """Key of a container on Docker's own networks."""
+    return f"{LOCAL_CONTAINER_PREFIX}{container}"
+
+
+def read_local_container_key(key: str) -> str:
+    """Return the container's ID."""
+    return _after(LOCAL_CONTAINER_PREFIX, key)
 
 
 def labels_key(container: str) -> str:

@@ -508,6 +508,22 @@ class ContainerRecord:
     """Its service is meant to run on several hosts, each with its own data."""
     exposed: tuple[str, ...] = ()
     """Its first exposed ports, `80/tcp` each, for display."""
+    network: str = ""
+    """The Docker network of its only attachment, for display; empty if that is `weave`, or is in `networks`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LocalContainerRecord:
+    """`local/<ID>`: a Docker container that runs on a user-defined bridge, or a Compose service off the network."""
+
+    name: str
+    """Its name in Docker."""
+    project: str
+    """Its Compose project; empty for none."""
+    service: str
+    """Its Compose service; empty for none."""
+    bridges: tuple[str, ...]
+    """The names of its user-defined bridge networks, while it runs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -727,6 +743,7 @@ Body = (
     | WorkloadRecord
     | InventoryRecord
     | ContainerRecord
+    | LocalContainerRecord
     | LabelsRecord
     | InterfaceRecord
     | NodeRecord
@@ -773,6 +790,7 @@ KINDS: dict[str, type[Body]] = {
     "workload.1": WorkloadRecord,
     "inventory.1": InventoryRecord,
     "container.1": ContainerRecord,
+    "local.1": LocalContainerRecord,
     "labels.1": LabelsRecord,
     "interface.1": InterfaceRecord,
     "node.1": NodeRecord,

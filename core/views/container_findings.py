@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from core.containers.description import STOPPED, UNHEALTHY
 from core.containers.images import UNNAMED
 from core.containers.index import all_containers
 from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
-from core.defaults import COMPOSE_PREFIX
+from core.defaults import COMPOSE_PREFIX, REPLICATED_LABEL
 from core.facts.index import FactIndex
 from core.facts.keys import labels_key, peer_key
 from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
@@ -29,32 +29,37 @@ Trait = tuple[str, str, str]
 
 
 def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
-    """Yield the containers on reachable hosts that fail their health check. O(containers)."""
+    """Yield the containers on reachable hosts that are in a crash loop, or fail their health check. O(containers)."""
     for peer, _, record in all_containers(facts):
-        if record.state == UNHEALTHY and peer in reached:
-            host, name = _nickname(facts, peer), shlex.quote(record.name)
-            result = f"{record.name} on {host} is unhealthy: it fails its health check"
-            advice = f"on {host}, see 'docker logs {name}', and the check's output under Health in 'docker inspect'"
-            problem = warning(Problem.CONTAINER_UNHEALTHY, "containers", result, advice, subject=record.name)
+        if (record.is_crash_looping or record.state == UNHEALTHY) and peer in reached:
+            host = _nickname(facts, peer)
+            advice = f"on {host}, see 'docker logs {shlex.quote(record.name)}'"
+            if record.is_crash_looping:
+                kind, state = Problem.CONTAINER_CRASH_LOOP, "in a crash loop: it exits soon after each restart"
+            else:
+                kind, state = Problem.CONTAINER_UNHEALTHY, "unhealthy: it fails its health check"
+                advice += ", and the check's output under Health in 'docker inspect'"
+            problem = warning(kind, "containers", f"{record.name} on {host} is {state}", advice, subject=record.name)
             yield replace(problem, peer=peer)
 
 
 def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
-    """Yield the Compose services with a named volume that run on several reachable hosts. O(containers)."""
-    hosts: dict[tuple[str, str], OrderedSet[PeerName]] = {}
+    """Yield the Compose services with local data that run on several reachable hosts by accident. O(containers)."""
+    services: dict[tuple[str, str], dict[PeerName, bool]] = {}
     for peer, _, record in all_containers(facts):
         if record.has_volume and record.service and record.state != STOPPED and peer in reached:
-            hosts.setdefault((record.project, record.service), OrderedSet()).add(peer)
-    for (project, service), peers in sorted(hosts.items()):
-        if len(peers) > 1:
+            is_intended = services.setdefault((record.project, record.service), {})
+            is_intended[peer] = record.is_replicated and is_intended.get(peer, True)
+    for (project, service), is_intended in sorted(services.items()):
+        if len(is_intended) > 1 and not all(is_intended.values()):
             result = (
-                f"service {service} of the Compose project {project} has a named volume and runs on several hosts "
-                f"({_listed([_nickname(facts, peer) for peer in peers])}): each has its own data, and the name "
-                f"{service} resolves to all"
+                f"service {service} of the Compose project {project} has local data and runs on several hosts "
+                f"({hosts_text(facts, is_intended)}): each has its own data, and the name {service} resolves to all"
             )
             advice = (
-                f"unless that is intended, run 'docker compose rm --stop {service}' on the other hosts, and set "
-                "'scale: 0' for the service in their override files"
+                f"on each of them, place it with 'weave compose-up HOST={shlex.quote(service)} ...', where HOST has "
+                f"the right data; if replicas are intended, name all their hosts, or set the label "
+                f"{REPLICATED_LABEL}=true"
             )
             yield warning(Problem.VOLUME_SPLIT, "containers", result, advice, subject=f"{project}/{service}")
 
@@ -77,7 +82,7 @@ def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Itera
         if differences := _differences(list(hosts.values())):
             subject = f"service {service} of the Compose project {project}" if project else f"container {service}"
             result = (
-                f"{subject} differs between hosts ({_listed([_nickname(facts, peer) for peer in hosts])}) in "
+                f"{subject} differs between hosts ({hosts_text(facts, hosts)}) in "
                 f"{differences}, but DNS and reverse proxies treat it as one"
             )
             advice = (
@@ -96,7 +101,7 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
         result = (
             "policies do not cover a container's second interface, which carries its traffic to the outside, its "
             f"published ports and traffic from its neighbours there. These selected containers have one: "
-            f"{_listed(containers)}"
+            f"{listed(containers)}"
         )
         yield warning(Problem.POLICY_BYPASS, "policy", result, remedy(record for _, record in selected))
 
@@ -104,7 +109,7 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
 def unpublished(names: tuple[str, ...]) -> Iterator[ReportedProblem]:
     """Yield a finding for this host's containers whose state does not fit into its stream."""
     if names:
-        result = f"this host has no room to publish the state of {_listed(list(names))}, so they always count as ready"
+        result = f"this host has no room to publish the state of {listed(names)}, so they always count as ready"
         advice = "remove stopped containers, or spread containers over more hosts"
         yield warning(Problem.CONTAINER_UNPUBLISHED, "containers", result, advice)
 
@@ -116,6 +121,18 @@ def unshared_labels(facts: FactIndex) -> Iterator[ReportedProblem]:
             why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
             result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
             yield warning(Problem.LABELS_NOT_SHARED, "discovery", result, advice, subject=record.name)
+
+
+def hosts_text(facts: FactIndex, peers: Iterable[PeerName]) -> str:
+    """Name hosts for a message."""
+    return listed(_nickname(facts, peer) for peer in peers)
+
+
+def listed(names: Iterable[str]) -> str:
+    """Join the first of the distinct names for a message."""
+    distinct = sorted(dict.fromkeys(names))
+    more = f" and {len(distinct) - NAMES_MAX} more" if len(distinct) > NAMES_MAX else ""
+    return ", ".join(distinct[:NAMES_MAX]) + more
 
 
 def _traits(record: ContainerRecord, shared: LabelsRecord | None) -> Iterator[Trait]:
@@ -136,15 +153,10 @@ def _differences(hosts: list[OrderedSet[Trait]]) -> str:
         known = [traits for traits in hosts if any(trait[0] == kind for trait in traits)]
         partial = (trait for traits in known for trait in traits if not all(trait in other for other in known))
         keys[kind] = OrderedSet(key for trait_kind, key, _ in partial if trait_kind == kind)
-    labels = _listed([ascii(key) for key in keys[LABEL]])
+    labels = listed(map(ascii, keys[LABEL]))
     return " and ".join(filter(None, ("its image" if keys[IMAGE] else "", labels and f"the labels {labels}")))
 
 
 def _nickname(facts: FactIndex, peer: PeerName) -> str:
     record = facts.get(peer, peer_key(), PeerRecord)
     return record.nickname if record is not None and record.nickname else peer
-
-
-def _listed(names: list[str]) -> str:
-    more = f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else ""
-    return ", ".join(sorted(names)[:NAMES_MAX]) + more

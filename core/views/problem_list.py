@@ -21,7 +21,7 @@ from core.health.problems import Problem
 from core.mesh.build_status import NO_AGENT
 from core.mesh.capacity import REMEDY, nearly_full_warning
 from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
-from core.views import container_findings
+from core.views import container_findings, project_findings
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
 from core.views.containers import CONNECTED, NOT_CONNECTED, THIS_HOST, host_states
@@ -48,6 +48,8 @@ def all_problems(status: Status, facts: FactIndex, more: Iterable[ReportedProble
         *container_findings.split_volumes(facts, reached),
         *container_findings.differing_replicas(facts, reached),
         *container_findings.unshared_labels(facts),
+        *project_findings.local_bridges(facts, reached),
+        *project_findings.services_in_other_projects(facts, reached, status.config.domain),
         *shared_name_problems(status, facts),
         *more,
     )

@@ -80,7 +80,8 @@ class Describer:
     def describe(self, container: DockerContainer, networks: Networks) -> Description:
         """Describe an inspected container."""
         netns = namespace_of(container) if is_running(container) else ""
-        return self._description(container, _state(container), tuple(self._endpoints(container, networks, netns)))
+        endpoints = tuple(self._endpoints(container, networks, netns))
+        return self._description(container, _state(container), endpoints, networks)
 
     def describe_stored(self, stored: DockerContainer, networks: Networks) -> Description:
         """Describe a container from its files, which after a power failure still show the last run."""
@@ -98,13 +99,15 @@ class Describer:
         name, has_relay = join.network.name, self.has_relay(join.network)
         joining = endpoints.get(name, Endpoint(name, is_ours=True, has_relay=has_relay, is_named=join.is_named))
         endpoints[name] = replace(joining, holder=ENDPOINT + join.endpoint, netns=join.sandbox if has_relay else "")
-        return self._description(stored, state, tuple(endpoints.values()))
+        return self._description(stored, state, tuple(endpoints.values()), networks)
 
     def has_relay(self, network: Network) -> bool:
         """Return whether the containers on a network get a DNS relay."""
         return network.is_ours and network.wants_relay and (self.relay_on_default or network.name != DOCKER_NETWORK)
 
-    def _description(self, container: DockerContainer, state: str, endpoints: tuple[Endpoint, ...]) -> Description:
+    def _description(
+        self, container: DockerContainer, state: str, endpoints: tuple[Endpoint, ...], networks: Networks
+    ) -> Description:
         is_proxied = container.entrypoint[:1] == (SHIM,)
         is_proxied |= self.all_containers and container.network_mode in DEFAULT_BRIDGE_MODES
         is_on_ours, labels = any(item.is_ours for item in endpoints), self._shared_labels(container)
@@ -132,6 +135,9 @@ class Describer:
             has_exited_cleanly=_has_exited_cleanly(container),
             is_restarting=container.state.is_restarting and state == STOPPED,
             restart_count=container.restart_count,
+            bridges=tuple(
+                sorted(_text(item.name) for item in networks.values() if item.is_bridge and state != STOPPED)
+            ),
         )
 
     def _shared_labels(self, container: DockerContainer) -> tuple[tuple[str, str], ...] | None:

@@ -28,6 +28,7 @@ from core.facts.keys import (
     invitation_key,
     kept_key,
     labels_key,
+    local_container_key,
     migration_key,
     node_key,
     policy_key,
@@ -52,6 +53,7 @@ from core.facts.types import (
     InvitationRecord,
     KeptRecord,
     LabelsRecord,
+    LocalContainerRecord,
     MigrationRecord,
     NodeRecord,
     PolicyRecord,
@@ -99,6 +101,7 @@ CONTAINER = ContainerRecord(
     at_ms=1_700_000_000_000,
 )
 LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
+LOCAL = LocalContainerRecord("shop-db-1", "shop", "db", ("shop_default",))
 RARE = (
     EspOffer(7, 0xC0FFEE),
     EspTaken(7),
@@ -140,6 +143,7 @@ def main() -> None:
         put(inventory_key(), InventoryRecord("0.8.0")),
         put(container_key("c7"), CONTAINER),
         put(labels_key("c7"), LABELS),
+        put(local_container_key("c8"), LOCAL),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),

@@ -10,7 +10,7 @@ from core.containers.images import UNNAMED
 from core.facts.index import FactIndex
 from core.facts.keys import container_key, inventory_key, labels_key, peer_key
 from core.facts.types import ContainerRecord, InventoryRecord, LabelsRecord, PeerRecord, put
-from core.views.container_findings import differing_replicas, split_volumes
+from core.views.container_findings import differing_replicas, split_volumes, unhealthy_containers
 from crdt.fact import Fact, Origin
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.playbook import HIGH, LOW, ME
@@ -37,7 +37,7 @@ def two_hosts(*containers: tuple[ContainerRecord, dict[str, str]]) -> FactIndex:
     ("second", "is_reported"),
     [({}, True), ({"state": "stopped"}, False), ({"project": "blog"}, False), ({"has_volume": False}, False)],
 )
-def test_service_with_a_named_volume_on_two_hosts_is_reported(second: dict[str, object], is_reported: bool) -> None:
+def test_service_with_local_data_on_two_hosts_is_reported(second: dict[str, object], is_reported: bool) -> None:
     facts = two_hosts((CONTAINER, {}), (replace(CONTAINER, **second), {}))
     results = [finding.result for finding in split_volumes(facts, (LOW, HIGH))]
     assert ["(host1, host9)" in result for result in results] == [True] * is_reported
@@ -64,3 +64,16 @@ def test_replicas_that_differ_are_reported_without_values(second: dict, labels: 
     results = [finding.result for finding in differing_replicas(facts, (LOW, HIGH))]
     assert [difference in result and "secret" not in result for result in results] == [True] * bool(difference)
     assert not list(differing_replicas(facts, (LOW,)))
+
+
+@pytest.mark.parametrize("is_labelled", [True, False])
+def test_replicas_with_data_are_intended_only_if_all_have_the_label(is_labelled: bool) -> None:
+    first = replace(CONTAINER, service="a;b", is_replicated=True)
+    facts = two_hosts((first, {}), (replace(first, is_replicated=is_labelled), {}))
+    advice = [finding.advice for finding in split_volumes(facts, (LOW, HIGH))]
+    assert ["weave compose-up HOST='a;b'" in text for text in advice] == [True] * (not is_labelled)
+
+
+@pytest.mark.parametrize("record", [CONTAINER, replace(CONTAINER, state="ready", is_crash_looping=True)])
+def test_failing_containers_of_an_unreachable_host_are_not_reported(record: ContainerRecord) -> None:
+    assert [finding.peer for finding in unhealthy_containers(two_hosts((record, {}), (record, {})), (LOW,))] == [LOW]

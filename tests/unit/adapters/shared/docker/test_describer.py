@@ -182,3 +182,10 @@ def test_only_a_job_exits_cleanly(status: str, code: int, policy: str, is_clean:
 def test_restarts_are_described() -> None:
     description = DESCRIBER.describe(container({"Restarting": True}, {"RestartCount": 7}), {})
     assert (description.is_restarting, description.restart_count) == (True, 7)
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_only_bridges_of_a_running_container_are_listed(is_running: bool) -> None:
+    networks = {"back": Network("back", is_bridge=True), "macvlan": Network("macvlan"), **WEAVE}
+    inspected = container({"Running": is_running}, {"NetworkSettings": {"Networks": dict.fromkeys(networks, BRIDGE)}})
+    assert DESCRIBER.describe(inspected, networks).bridges == ("back",) * is_running
