@@ -27,7 +27,7 @@ class Member(NamedTuple):
     name: str
     service: str
     names: tuple[str, ...]
-    """Its name, hostname and aliases."""
+    """Its name, hostname and aliases. On a network with relays, its service needs no alias."""
     addresses: tuple[str, ...]
     """Empty while it is stopped."""
 
@@ -156,7 +156,8 @@ def _memberships(container: Container) -> Iterator[tuple[str, Member]]:
     own = (description.name, *(() if description.hostname.is_from_host else (description.hostname.name,)))
     for item in container.endpoints:
         if item.network not in BUILTIN_NETWORKS and item.network != GATEWAY_NETWORK:
-            names = tuple(dict.fromkeys(name.lower() for name in (*own, *item.aliases) if name))
+            service = description.service if item.has_relay else ""
+            names = tuple(dict.fromkeys(name.lower() for name in (*own, service, *item.aliases) if name))
             record = container.attachments.get(item.holder)
             cidrs = record.addresses if record is not None else () if item.is_ours else (item.cidr, item.ipv6_address)
             addresses = tuple(cidr.partition("/")[0] for cidr in cidrs if cidr)
