@@ -279,7 +279,16 @@ class Agent:
 
     async def join(self, join: Join) -> None:
         """Report an endpoint on our networks that is entering a container, and wait for its names and DNS relay."""
-        await self._request("POST", "/docker/join", [(name, str(value)) for name, value in join._asdict().items()])
+        form = [(name, str(value)) for name, value in join._asdict().items()]
+        await self._request("POST", "/docker/join", form, needs_address=True)
+
+    async def joined(self) -> dict[str, float]:
+        """Return the IDs of the endpoints that a container has joined, each with the Unix time of its creation."""
+        return dict(await self._docker_facts("/docker/joined"))
+
+    async def data_elsewhere(self) -> dict[str, str]:
+        """Return the Compose services with data, as `PROJECT/SERVICE`, that run on another host, with its name."""
+        return dict(await self._docker_facts("/docker/data-elsewhere"))
 
     async def dns_server(self) -> str:
         """Return the DNS server address for attached containers; empty if DNS is disabled."""
@@ -306,6 +315,15 @@ class Agent:
     async def connect(self, peer: str) -> None:
         """Connect to another host."""
         await self._request("POST", "/connect", [("peer", peer)])
+
+    async def _docker_facts(self, route: str) -> Any:  # a JSON object
+        import json
+
+        try:
+            return json.loads(await self._request("GET", route))
+        except RouteNotFound:
+            # The agent is older than 0.10.0.
+            return {}
 
     async def _excerpt(self, route: str, field: str) -> list[Any]:  # arbitrary JSON
         """Return a list from an excerpt of the report (`agent_queries.py`); an older agent sends the whole report."""
