@@ -26,6 +26,7 @@ from adapters.shared.launch.gather import decide_or_fail
 from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import stretched
+from adapters.shared.saved_config import Launch
 from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
@@ -84,7 +85,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     running_agent.save(data, saved)
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
     _progress(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
-    _replace(runtime, pid, key, before)
+    _replace(runtime, pid, key, before, saved.launch)
     after = wait_for_reconnect(before)
     back = f"{after.established} of {before.established} connections are back"
     print(f"this host: {before.version} -> {after.version}; {back}")
@@ -112,20 +113,19 @@ def key_of_successor(secret: str, stored: Stored, before: Running, pid: int) -> 
     return key, key is None or running.fingerprints is not None or stored.config.key is not None
 
 
-def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> None:
+def _replace(runtime: Path, pid: int, key: bytes | None, before: Running, saved: Launch | None) -> None:
     """Start an agent that takes over from the one with `pid`. Raises: Failure."""
-    options = agent_process.last_options(runtime)
     # systemd would lose track of a new agent that it has not started.
     is_unit = daemon.is_started_by_systemd(pid)
     try:
         if is_unit:
             systemd.restart(pid)
             return
-        launch = running_agent.launch_of(runtime, pid)
-        if not launch_arguments(options).is_on(NO_RESTART) and systemd.is_installed(os.environ):
+        launch = running_agent.launch_of(runtime, pid).with_newer_options(saved)
+        if not launch_arguments(launch.words).is_on(NO_RESTART) and systemd.is_installed(os.environ):
             systemd.launch(launch, key)
         else:
-            daemon.launch(runtime, options, key, replaces=pid, like=launch)
+            daemon.launch(runtime, launch.words, key, replaces=pid, like=launch)
     except (agent_process.LaunchError, OSError) as error:
         if agent_process.running_pid(runtime) == pid:
             raise Failure(f"{VERSION} did not start: {error}\n{before.version} is still running.") from error
