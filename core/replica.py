@@ -639,3 +639,5 @@ class Replica:
         yield from self.cluster_nodes.problems()
         yield from self.admission.problems()
         yield from self._mac_owners.problems()
+        yield from self._containers.problems()
+        yield from self._registration.problems()

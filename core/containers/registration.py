@@ -18,8 +18,9 @@ from core.defaults import IFNAME
 from core.events import SetWorkload
 from core.facts.keys import attachment_key
 from core.facts.types import put
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel
-from core.ordered_set import OrderedSet
 from core.types import Address, cidr_of
 
 TIMER = "registration"
@@ -72,8 +73,12 @@ class Registration(Component):
         self._workloads = workloads
         self._registered: dict[str, tuple[_Identity, ...]] = {}
         """What was last written for each container."""
-        self._refused: OrderedSet[str] = OrderedSet()
+        self._refused: dict[str, ReportedProblem] = {}
         self._is_retry_due = False
+
+    def problems(self) -> list[ReportedProblem]:
+        """Return an alarm for each container whose names or labels a limit has refused."""
+        return list(self._refused.values())
 
     def timer(self, _name: str) -> None:
         """Try the containers again for which there was no room."""
@@ -131,10 +136,13 @@ class Registration(Component):
         if not identities:
             del self._registered[ident]
         if not problem:
-            self._refused.discard(ident)
+            self._refused.pop(ident, None)
             return
+        name = identities[0].workload.name
+        text = f"cannot register the names or labels of container {name}, will retry"
         if ident not in self._refused:
-            text = f"cannot register the names or labels of container {identities[0].workload.name}, will retry"
             self._context.log(LogLevel.WARNING, f"{text}: {problem}")
-        self._refused.add(ident)
+        # The reason may quote a label, which a problem must not.
+        advice = "the agent's log names the limit that was reached"
+        self._refused[ident] = alarm(Problem.CONTAINER_UNREGISTERED, text, advice, subject=name)
         self._context.timer(TIMER, RETRY_MS)

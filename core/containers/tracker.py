@@ -13,7 +13,7 @@ Descriptions may be late, repeated, or missed while the agent restarts. Two rule
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from core.component import Component
@@ -25,6 +25,8 @@ from core.defaults import IFNAME
 from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainersListed, ContainerStarted
 from core.facts.keys import attachment_key, read_attachment_key, read_container_key
 from core.facts.types import AttachmentRecord, ContainerRecord
+from core.health.diagnostic import ReportedProblem, warning
+from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from crdt.fact import STREAM_FACTS_MAX
 
@@ -36,7 +38,9 @@ SURVIVED_MS = 60_000
 DESCRIBED_MS = 15_000
 """How long the descriptions of listed containers are awaited. Inspecting a hung container never returns."""
 CONTAINERS_MAX = STREAM_FACTS_MAX // 4
-"""The limit of containers that are tracked. Stopped containers that are not on our networks may take only half."""
+"""The limit of containers that are tracked. A bridge has only 1,024 ports, so others can always make room."""
+EVICTED_SHARE = 16
+"""One eviction frees up to this fraction of the limit, because it has to look at all containers."""
 
 
 @dataclass(slots=True)
@@ -89,6 +93,7 @@ class Tracker(Component):
         self._awaited: OrderedSet[str] | None = None
         """The listed containers without a description; None before the first list."""
         self._has_left = False
+        self._has_evicted = False
         self.changed: tuple[str, ...] = ()
         """The IDs of the containers that the last call of `facts_changed` found changed or removed."""
 
@@ -106,6 +111,16 @@ class Tracker(Component):
         """Return the container whose network namespace another one shares; None if there is none."""
         return self._containers.get(self._sidecars.get(ident, ""))
 
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield a warning from the first eviction until half of the containers are removed."""
+        if self._has_evicted:
+            text = (
+                f"Docker has more than {CONTAINERS_MAX} containers on this host, so the agent ignores some that are "
+                "stopped, and does not reserve their DNS names"
+            )
+            advice = "remove those that you no longer need ('docker ps -a'), and run recurring jobs with --rm"
+            yield warning(Problem.CONTAINER_LIMIT, "containers", text, advice)
+
     def inspected(self, event: ContainerInspected) -> None:
         """Record the description of a container."""
         description, ident = event.container, event.container.id
@@ -114,13 +129,10 @@ class Tracker(Component):
             return
         if self._awaited and description.state != UNKNOWN:
             self._awaited.discard(ident)
-        is_idle = description.state in (STOPPED, UNKNOWN) and not (
-            description.is_member or (known and known.attachments)
-        )
-        if self._has_left or len(self._containers) - bool(known) >= CONTAINERS_MAX // (2 if is_idle else 1):
+        container = None if self._has_left else self._entry(ident)
+        if container is None:
             self._forget(ident)
             return
-        container = self._containers.setdefault(ident, Container())
         container.description = description
         if description.network_owner:
             self._sidecars[ident] = description.network_owner
@@ -191,10 +203,20 @@ class Tracker(Component):
         self.changed = tuple(dict.fromkeys((*changed, *sidecars)))
 
     def _entry(self, ident: str) -> Container | None:
-        """Return a container whose description may still be on its way; None at the limit."""
+        """Return a container whose description may still be on its way; None if there is no room."""
+        if ident not in self._containers and len(self._containers) >= CONTAINERS_MAX:
+            self._evict()
         if ident not in self._containers and len(self._containers) < CONTAINERS_MAX:
             self._containers[ident] = Container()
         return self._containers.get(ident)
+
+    def _evict(self) -> None:
+        """Forget the oldest of the least needed containers. Each is described again when it starts or is connected."""
+        ranks = {ident: _rank(item) for ident, item in self._containers.items() if not item.attachments}
+        lowest = min(ranks.values(), default=0)
+        for ident in [ident for ident, rank in ranks.items() if rank == lowest][: CONTAINERS_MAX // EVICTED_SHARE or 1]:
+            self._forget(ident)
+        self._has_evicted = True
 
     def _update_state(self, ident: str, *, is_signalled: bool) -> None:
         """Derive a container's readiness. With `is_signalled`, the wait for its exit begins again."""
@@ -247,7 +269,16 @@ class Tracker(Component):
             self._watch(ident, ())
             del self._containers[ident]
             self._sidecars.pop(ident, None)
+            self._has_evicted &= len(self._containers) > CONTAINERS_MAX // 2
             self._pending.add(ident)
+
+
+def _rank(container: Container) -> int:
+    """Return how much a container without attachments is needed. A stopped service reserves its DNS names."""
+    description = container.description
+    if description is None:
+        return 1
+    return bool(description.service) if description.state in (STOPPED, UNKNOWN) else 2
 
 
 def _sidecars_of(published: Mapping[str, ContainerRecord]) -> dict[str, str]:

@@ -10,6 +10,7 @@ from core.containers.names import dns_names
 from core.effects import EmitLog
 from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainerStarted, Event
 from core.policy.workloads import TEXT_SIZE_MAX, workload_of
+from core.types import Instant
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import ME, of
 
@@ -23,6 +24,25 @@ def test_container_beyond_the_limit_displaces_no_other(monkeypatch: pytest.Monke
     host.happens(event)
     host.describe("a")
     assert host.record("a").state == READY
+
+
+def problems(host: DockerHost) -> list[str]:
+    return [problem.kind for problem in host.replica.describe(Instant(0, 0)).problems]
+
+
+def test_stopped_jobs_make_room_for_a_new_container(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tracker, "CONTAINERS_MAX", 4)
+    host = DockerHost()
+    host.describe("service", STOPPED, is_member=True, project="shop", service="db")
+    for job in "abcdef":
+        host.describe(job, STOPPED, is_member=True)
+    host.describe("new", endpoints=(host.plug("endpoint-1", "10.32.0.7/24"),), namespace="default")
+    assert workload_of(host.replica.facts, ME, "endpoint-1") is not None
+    assert host.record("service").reserved
+    assert problems(host) == ["container-limit"]
+    for job in "abcdef":
+        host.happens(ContainerMissing(job))
+    assert problems(host) == []
 
 
 def test_hold_down_may_end_after_its_container_was_removed() -> None:
@@ -39,6 +59,9 @@ def test_labels_beyond_the_limit_are_not_published_and_are_logged_once() -> None
     assert len(of(host.book.happens(ContainerInspected(description)), EmitLog)) == 1
     assert not of(host.book.fire_timer(registration.TIMER), EmitLog)
     assert workload_of(host.replica.facts, ME, "endpoint-1") is None
+    assert problems(host) == ["container-unregistered"]
+    host.happens(ContainerMissing("a"))
+    assert problems(host) == []
 
 
 def test_running_service_counts_as_stopped_until_it_is_attached() -> None:
