@@ -1,11 +1,12 @@
 """Derives what network policies use to select a Docker container: its namespace and its labels.
 
 This is a namespace in the Kubernetes sense, taken from the label `weave.namespace` or else from the Compose project.
-`weave attach` imports this module, so it imports only constants.
+`weave attach` imports this module, so it avoids slow imports.
 """
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Mapping
 
 from core.defaults import CHANGES_LABEL, COMPOSE_PROJECT
@@ -14,11 +15,9 @@ NAMESPACE = "weave.namespace"
 """The label that sets a container's policy namespace."""
 DEFAULT = "default"
 KEY_MAX, VALUE_MAX = 317, 63
-"""The maximum lengths of a Kubernetes label's key and value. No policy can select longer ones."""
-LABELS_MAX, SIZE_MAX = 96, 3_072
-"""Limits on a container's label count and total bytes: below those of `core.policy.workloads`, and above normal use.
-Images add labels with long descriptions and licences.
-"""
+"""The maximum lengths of a Kubernetes label's key and value. No policy can name a longer key."""
+NAMESPACE_MAX = 253
+"""The longest namespace that a policy can name."""
 
 
 def policy_namespace(labels: Mapping[str, str]) -> str:
@@ -27,21 +26,20 @@ def policy_namespace(labels: Mapping[str, str]) -> str:
 
 
 def policy_labels(labels: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the labels that a policy can select, `key=value` each, ascending. Beyond the limits, the shortest."""
-    selectable = [f"{key}={value}" for key, value in labels.items() if _is_selectable(key, value)]
-    selectable.sort(key=lambda text: (len(text.encode()), text))
-    size, kept = 0, []
-    for text in selectable[:LABELS_MAX]:
-        size += len(text.encode())
-        if size <= SIZE_MAX:
-            kept.append(text)
-    return tuple(sorted(kept))
+    """Return all labels that a policy can select, `key=value` each, ascending. `core.policy.workloads` limits them."""
+    return tuple(sorted(f"{key}={published_value(value)}" for key, value in labels.items() if _is_selectable(key)))
 
 
-def _is_selectable(key: str, value: str) -> bool:
-    fits = 0 < len(key) <= KEY_MAX and len(value) <= VALUE_MAX
-    return fits and key.isprintable() and value.isprintable() and "=" not in key and key != CHANGES_LABEL
+def published_value(value: str) -> str:
+    """Return a label's value as other hosts get it. A checksum replaces a long one, such as a licence or a secret."""
+    if len(value) <= VALUE_MAX and value.isprintable():
+        return value
+    return f"crc32:{zlib.crc32(value.encode(errors='replace')):08x}"
+
+
+def _is_selectable(key: str) -> bool:
+    return 0 < len(key) <= KEY_MAX and key.isprintable() and "=" not in key and key != CHANGES_LABEL
 
 
 def _is_name(text: str) -> bool:
-    return 0 < len(text) <= VALUE_MAX and all(char.isascii() and (char.isalnum() or char in "-._") for char in text)
+    return 0 < len(text) <= NAMESPACE_MAX and all(char.isascii() and (char.isalnum() or char in "-._") for char in text)

@@ -7,9 +7,10 @@ allows more, or less, than its author wrote.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
+from core.containers.workload_labels import published_value
 from core.policy.model import Operator, Requirement, Selector
 
 ITEMS_MAX = 4096
@@ -77,7 +78,7 @@ def selector(value: Any, where: str) -> Selector:
     if not isinstance(labels, dict) or len(labels) > ITEMS_MAX:
         raise PolicyError(f"{where}.matchLabels: expected labels, not {shown(labels)}")
     requirements = [
-        Requirement(text(key, where), Operator.IN.value, (text(content, f"{where}.{key}", may_be_empty=True),))
+        Requirement(text(key, where), Operator.IN.value, _values([content], f"{where}.{key}"))
         for key, content in labels.items()
     ]
     for index, expression in enumerate(items(spec.get("matchExpressions"), where)):
@@ -91,10 +92,16 @@ def _requirement(value: Any, where: str) -> Requirement:
     names = [item.value for item in Operator]
     if operator not in names:
         raise PolicyError(f"{where}.operator: expected {', '.join(names)}, not {shown(operator)}")
-    values = [text(item, f"{where}.values", may_be_empty=True) for item in items(spec.get("values"), where)]
+    values = _values(items(spec.get("values"), where), f"{where}.values")
     if bool(values) != (operator in (Operator.IN.value, Operator.NOT_IN.value)):
         raise PolicyError(f"{where}: In and NotIn require values, and other operators must have none")
-    return Requirement(key, operator, tuple(sorted(dict.fromkeys(values))))
+    return Requirement(key, operator, values)
+
+
+def _values(values: Iterable[Any], where: str) -> tuple[str, ...]:
+    """Parse the values of a requirement, and add the forms in which Docker containers publish them."""
+    texts = [text(value, where, may_be_empty=True) for value in values]
+    return tuple(sorted(dict.fromkeys((*texts, *map(published_value, texts)))))
 
 
 def shown(value: Any) -> str:

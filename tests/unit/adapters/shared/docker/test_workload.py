@@ -2,8 +2,8 @@
 
 from adapters.shared.docker.container import parse_container
 from adapters.shared.docker.workload import workload_form
-from core.containers.workload_labels import SIZE_MAX
 from core.events import SetWorkload
+from core.policy.strict_reader import selector
 from core.policy.workloads import problem_of
 
 
@@ -29,14 +29,17 @@ def test_namespace_comes_from_the_weave_label_or_the_compose_project():
     project = {"com.docker.compose.project": "shop", "com.docker.compose.service": "web"}
     assert form(project)["namespace"] == ["shop"]
     assert form({**project, "weave.namespace": "live"})["namespace"] == ["live"]
+    assert form({"com.docker.compose.project": "x" * 64})["namespace"] == ["x" * 64]
     assert form({"weave.namespace": "no/name"})["namespace"] == ["default"]
 
 
-def test_invalid_and_oversized_labels_are_dropped_from_the_workload():
+def test_policies_select_by_any_label_however_many_and_long_they_are():
     many = {f"key{index}": "x" * 60 for index in range(500)}
-    labels = {**many, "app": "web", "description": "long" * 1_000, "odd": "a\nb", "a=b": "c"}
+    labels = {**many, "app": "web", "description": "long" * 50, "odd": "a\nb", "a=b": "c"}
     kept = form(labels)["label"]
-    assert "app=web" in kept
-    assert not [text for text in kept if text.startswith(("description", "odd", "a=b"))]
-    assert sum(map(len, kept)) <= SIZE_MAX
+    published = dict(text.split("=") for text in kept)
+    assert selector({"matchLabels": {**many, "description": labels["description"]}}, "").selects(published)
+    assert selector({"matchExpressions": [{"key": "odd", "operator": "Exists"}]}, "").selects(published)
+    assert not selector({"matchLabels": {"description": "other" * 50}}, "").selects(published)
+    assert "long" not in published["description"]
     assert problem_of(SetWorkload("c", "default", "web", "c", tuple(kept))) == ""
