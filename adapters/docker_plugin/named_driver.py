@@ -7,12 +7,11 @@ Source: Docker 20.10 and 28.
 
 from __future__ import annotations
 
-from adapters.docker_plugin.network_driver import NetworkDriver
+from adapters.docker_plugin.network_driver import NetworkDriver, mac_for
 from adapters.docker_plugin.networks import MULTICAST_SUBNET
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
 from adapters.shared.host_network import overlap
 from core.defaults import ENDPOINT, POSITION_OPTION
-from core.kernel.ifnames_and_macs import mac_of_address
 from core.types import cidr_of
 
 NULL_SPACE = "null"
@@ -51,7 +50,8 @@ class NamedNetworkDriver(NetworkDriver):
             raise PluginError(NO_IPV6)
         if text(interface, "Address"):
             raise PluginError(f"the driver weavenet chooses addresses itself: remove --ip or 'ipv4_address'; {FIXED}")
-        name, mac = await self._name_of(network), text(interface, "MacAddress").lower()
+        name = await self._name_of(network)
+        mac, response = mac_for(endpoint, interface)
         is_wanted = await self._wants_multicast(network)
         position = str(mapping(body, "Options").get(POSITION_OPTION, ""))
         cidr = await self._agent.attach(
@@ -63,10 +63,7 @@ class NamedNetworkDriver(NetworkDriver):
                 f"the subnet {cidr_of(cidr).subnet} of the network {name} overlaps this host's route to {route}: give "
                 "all hosts a range that none of them uses, with 'weave set --network-range'"
             )
-        # Docker fails if the response repeats a MAC address that Docker itself has chosen.
-        return {
-            "Interface": {"Address": cidr, **({} if mac else {"MacAddress": mac_of_address(cidr_of(cidr).address)})}
-        }
+        return {"Interface": {"Address": cidr, **response}}
 
     async def _name_of(self, network: str) -> str:
         """Return the name of a network. It is saved, because the API is down while the daemon starts."""

@@ -18,9 +18,8 @@ from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
 from core.defaults import DNS_SERVER_SUBNET, ENDPOINT, IFNAME
-from core.kernel.ifnames_and_macs import inner_ifname, mac_of_address
+from core.kernel.ifnames_and_macs import inner_ifname, mac_of_endpoint
 from core.log_level import LogLevel, WriteLog
-from core.types import address_of
 
 CONNECTED = 1
 """libnetwork's route type for a route without a next hop."""
@@ -105,15 +104,14 @@ class NetworkDriver:
         if body.get("Interface") is None:
             raise PluginError("the request has no Interface: this driver does not allocate addresses itself")
         interface = mapping(body, "Interface")
-        address, mac = text(interface, "Address"), text(interface, "MacAddress").lower()
+        address = text(interface, "Address")
         if text(interface, "AddressIPv6"):
             raise PluginError("this driver does not support IPv6")
-        own_mac = "" if mac else mac_of(address)
+        mac, response = mac_for(endpoint, interface)
         is_wanted = await self._wants_multicast(network)
-        addresses = (address,) if address else ()
-        await self._agent.attach(ENDPOINT + endpoint, "", addresses, multicast=is_wanted, mac=mac or own_mac)
-        # Docker fails if the response repeats a MAC address that Docker itself has chosen.
-        return {"Interface": {"MacAddress": own_mac} if own_mac else {}}
+        addresses = (_checked_cidr(address),) if address else ()
+        await self._agent.attach(ENDPOINT + endpoint, "", addresses, multicast=is_wanted, mac=mac)
+        return {"Interface": response}
 
     async def delete_endpoint(self, body: Body) -> Body:
         """Remove the interface of an endpoint. Raises: PluginError."""
@@ -195,11 +193,19 @@ class NetworkDriver:
         self._networks.add(network, multicast=multicast, relay=wants_relay(options))
 
 
-def mac_of(address: str) -> str:
-    """Derive a MAC address from the IP address in a CIDR; without one, the agent chooses it. Raises: PluginError."""
-    if not address:
-        return ""
+def mac_for(endpoint: str, interface: Body) -> tuple[str, Body]:
+    """Return the MAC address of an endpoint, and what the response has about it. Raises: PluginError."""
+    if mac := text(interface, "MacAddress").lower():
+        # Docker fails if the response repeats a MAC address that Docker itself has chosen.
+        return mac, {}
+    mac = mac_of_endpoint(endpoint)
+    return mac, {"MacAddress": mac}
+
+
+def _checked_cidr(address: str) -> str:
+    """Raises: PluginError."""
     try:
-        return mac_of_address(address_of(str(ipaddress.IPv4Interface(address).ip)))
+        ipaddress.IPv4Interface(address)
     except ValueError as error:
         raise PluginError(f"Address is not an IPv4 address with a prefix length: {address:.80}") from error
+    return address

@@ -23,6 +23,7 @@ from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
+from core.policy.workloads import workload_of
 from core.types import PeerName
 
 MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}")
@@ -94,7 +95,12 @@ class MacOwners(Component):
         for mac in sorted(mac for mac, holders in owners.items() if len(holders) > 1)[:SHOWN_MAX]:
             claimants = " and ".join(self._describe(*owner) for owner in sorted(owners[mac])[:SHOWN_MAX])
             message = f"{claimants} have the same MAC address {mac}, so each loses packets:"
-            yield alarm(Problem.MAC_CONFLICT, message, "give each container its own", subject=mac)
+            yield alarm(
+                Problem.MAC_CONFLICT,
+                message,
+                "recreate one of them without a fixed MAC address, or give each container its own",
+                subject=mac,
+            )
 
     def _read(self, peer: PeerName, key: str) -> str:
         """Return the MAC address that a fact assigns, or an empty string."""
@@ -107,4 +113,8 @@ class MacOwners(Component):
     def _describe(self, peer: PeerName, key: str) -> str:
         record = self._context.facts.get(peer, peer_key(), PeerRecord)
         host = peer if record is None else record.nickname
-        return f"host {host}" if key == peer_key() else f"container {read_attachment_key(key)[0]:.24} on {host}"
+        if key == peer_key():
+            return f"host {host}"
+        holder = read_attachment_key(key)[0]
+        workload = workload_of(self._context.facts, peer, holder)
+        return f"container {holder[:24] if workload is None else workload.name} on {host}"

@@ -41,10 +41,15 @@ def mac_of(peer: PeerName, container: str, ifname: str) -> str:
     return ":".join(f"{octet:02x}" for octet in octets)
 
 
-def mac_of_address(address: Address) -> str:
-    """Return the MAC address for an IPv4 address on a Docker network.
+def mac_of_endpoint(endpoint: str) -> str:
+    """Return the MAC address for the ID of a Docker endpoint.
 
-    The same IP address always gets the same MAC address, so ARP caches stay right when a container is replaced.
+    It must never recur, because updaters such as Watchtower pin it on the container that they create next.
     """
+    return mac_of(PeerName(""), endpoint, "")
+
+
+def mac_of_address(address: Address) -> str:
+    """Return the MAC address that the plugin of version 0.9.0 expects for an IPv4 address on a named network."""
     # 0x02 means locally administered. The second octet distinguishes it from Docker's own, which begin with 02:42.
     return ":".join(f"{octet:02x}" for octet in (0x02, 0x57, *address.to_bytes(16)[-4:]))

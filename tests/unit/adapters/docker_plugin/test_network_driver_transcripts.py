@@ -89,19 +89,18 @@ def test_network_options_survive_a_restart_or_are_fetched_from_docker(tmp_path: 
     asyncio.run(scenario())
 
 
-def test_explicit_mac_is_kept_and_the_default_mac_is_derived_from_the_ip(tmp_path: Path) -> None:
+def test_explicit_mac_is_kept_and_the_next_holder_of_an_address_gets_another(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with PluginHarness(tmp_path) as plugin:
             for number, mac in enumerate(("02:00:00:00:00:01", "", "")):
                 interface = {"Address": "10.44.0.7/24", "AddressIPv6": "", "MacAddress": mac}
                 body = {"NetworkID": "n1", "EndpointID": f"e{number}", "Interface": interface}
                 _, response = await plugin.call("NetworkDriver.CreateEndpoint", body)
-                assert response["Interface"] == ({} if mac else {"MacAddress": "02:57:0a:2c:00:07"})
-            assert [attached[0] for attached in plugin.agent.interfaces.values()] == [
-                "02:00:00:00:00:01",
-                "02:57:0a:2c:00:07",
-                "02:57:0a:2c:00:07",
-            ]
+                attached = plugin.agent.interfaces[f"e{number}"][0]
+                assert response["Interface"] == ({} if mac else {"MacAddress": attached})
+            explicit, first, second = (attached[0] for attached in plugin.agent.interfaces.values())
+            assert explicit == "02:00:00:00:00:01"
+            assert first != second
 
     asyncio.run(scenario())
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -97,3 +98,13 @@ def test_names_on_a_named_network_are_qualified_with_its_docker_name(network: st
     (answer,) = host.replica.zone.answers(network_key(f"web.{network_label(network)}.")).hosts
     assert answer.name == f"web.{network}."
     assert host.command(NameLookup(f"web.{network}")) == cidr.partition("/")[0]
+
+
+def test_alarm_about_a_shared_mac_address_names_the_containers() -> None:
+    host = DockerHost()
+    for ident, cidr in (("a", "10.32.0.7/24"), ("b", "10.32.0.8/24")):
+        attach = AttachRequested(0, f"endpoint-{ident}", "ethwe", "", (cidr,), True, mac="02:57:0a:20:00:07")
+        host.send_request(lambda request, attach=attach: replace(attach, request=request))
+        host.describe(ident, endpoints=(Endpoint("weave", attach.container, cidr, True),), namespace="default")
+    (alarm,) = host.replica.describe(Instant(0, 0)).alarms
+    assert re.match(r"container name-a on \S+ and container name-b on", alarm)
