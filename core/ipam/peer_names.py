@@ -6,7 +6,8 @@ nickname to a host that has not.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import shlex
+from collections.abc import Callable, Iterable
 
 from core.context import Context
 from core.facts.keys import peer_key
@@ -60,11 +61,11 @@ class PeerLabels:
         return self._joined(tuple(peers), ", ", SHOWN_MAX)
 
     def typed(self, peers: Iterable[str]) -> str:
-        """Return names of peers as arguments of a command."""
-        return self._joined(tuple(peers), " ", TYPED_MAX)
+        """Return names of peers as arguments of a shell command."""
+        return self._joined(tuple(peers), " ", TYPED_MAX, shlex.quote)
 
-    def _joined(self, peers: tuple[str, ...], glue: str, limit: int) -> str:
-        shown = [self.of(peer) for peer in peers[:limit]]
+    def _joined(self, peers: tuple[str, ...], glue: str, limit: int, quote: Callable[[str], str] = str) -> str:
+        shown = [quote(self.of(peer)) for peer in peers[:limit]]
         return glue.join([*shown, "..."] if len(peers) > limit else shown)
 
     def _load(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from core.context import Context
@@ -92,7 +93,7 @@ class LockAlarms:
                 Problem.CHANGED_AFTER_REVOCATION,
                 f"changes that {name} made after it was revoked, or that were unknown then, have reached the network: "
                 f"{', '.join(changes[:SHOWN_MAX])}{more}",
-                f"undo those that you do not want, then run 'weave revoke --acknowledge {name}'",
+                f"undo those that you do not want, then run 'weave revoke --acknowledge {shlex.quote(name)}'",
                 subject=name,
             )
 

@@ -6,6 +6,8 @@ invitation with which it joined, and any member admits it again while that is va
 
 from __future__ import annotations
 
+import shlex
+
 from core.context import Context
 from core.facts.keys import host_key_key
 from core.facts.types import HostKeyRecord, InvitationRecord
@@ -21,7 +23,7 @@ def advice_for_removed(context: Context, access: AccessList, peer: PeerName) -> 
     if record is None or not access.is_locked or not access.is_member(record.key) or access.sharers(peer):
         return ""
     name = PeerLabels(context).of(peer)
-    text = f"{name} is still a member of the locked network. To exclude it, run 'weave revoke {name}' now."
+    text = f"{name} is still a member of the locked network. To exclude it, run 'weave revoke {shlex.quote(name)}' now."
     saved = [
         item for item in _valid(context, access) if item.id == record.invitation or record.key in access.uses(item)
     ]

@@ -27,3 +27,9 @@ def test_long_peer_lists_are_truncated_in_messages_and_suggested_commands() -> N
     assert labels.listed(names) == ", ".join([*names[:SHOWN_MAX], "..."])
     assert labels.typed(names[:TYPED_MAX]) == " ".join(names[:TYPED_MAX])
     assert labels.typed(names).endswith(f"{names[TYPED_MAX - 1]} ...")
+
+
+def test_suggested_commands_quote_nicknames() -> None:
+    (host,) = Cluster(1).hosts
+    host.do(lambda: host.context.write(put(peer_key(), PeerRecord("my pc; ls", "0", 6783, 0))))
+    assert PeerLabels(host.context).typed([host.name]) == "'my pc; ls'"
