@@ -34,6 +34,8 @@ class Claim(NamedTuple):
     network: str
     """Empty for an interface that is on no named network, but whose subnet overlaps their range."""
     cidr: Cidr
+    at_ms: int
+    """When it was attached, on its host's wall clock."""
 
 
 class Claims:
@@ -94,7 +96,7 @@ class Claims:
     def _add(self, peer: PeerName, key: str, record: AttachmentRecord) -> None:
         holder = read_attachment_key(key)[0]
         cidrs = (cidr for cidr in map(cidr_of, record.addresses) if record.network or overlaps(cidr.subnet, self.range))
-        claims = tuple(OrderedSet(Claim(peer, holder, record.network, cidr) for cidr in cidrs))
+        claims = tuple(OrderedSet(Claim(peer, holder, record.network, cidr, record.at_ms) for cidr in cidrs))
         if claims:
             self._by_fact[peer, key] = claims
         # An exposed host joins a network on purpose, and an adopted endpoint has only lost the name of its network.

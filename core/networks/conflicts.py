@@ -52,11 +52,11 @@ def conflicts(context: Context, claims: Sequence[Claim]) -> Iterator[ReportedPro
             )
     for address, holders in _grouped(claims, lambda claim: claim.cidr.address).items():
         if len(holders) > 1 and (on_network := [claim for claim in holders if claim.network]):
+            newest = max(on_network, key=lambda claim: (claim.at_ms, claim))
             yield alarm(
                 Problem.ADDRESS_CONFLICT,
-                f"{address_text(address)} on the network {on_network[-1].network} is assigned to "
-                f"{names.containers(holders)}",
-                f"restart {names.containers(on_network[-1:])}",
+                f"{address_text(address)} on the network {newest.network} is assigned to {names.containers(holders)}",
+                f"restart {names.containers([newest])}",
                 subject=address_text(address),
             )
 
