@@ -158,6 +158,8 @@ class Config:
     """What the last agent has saved with `SaveAccessList`."""
     network_range: str = field(default=NETWORK_RANGE, repr=False)
     """The IPv4 CIDR from which named networks get their subnets, which is the same on every host (`core.networks`)."""
+    has_plugin: bool = False
+    """The Docker plugin offers the driver for named networks. The default applies to recordings of earlier versions."""
 
     @property
     def vxlan_port(self) -> int:

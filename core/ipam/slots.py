@@ -8,8 +8,10 @@ use.
 
 from __future__ import annotations
 
+from core.context import Context
+from core.facts.types import AttachmentRecord
 from core.ipam.address_range import Universe
-from core.types import IPV4, Address, Subnet
+from core.types import IPV4, Address, Subnet, cidr_of
 
 HOLDER = "weave:slot"
 """The holder of the leases."""
@@ -33,3 +35,10 @@ def addresses_of_slot(slot: Address, subnet: Subnet) -> range:
     """Return the addresses that a slot has in the subnet of a network."""
     first = subnet.lo + slot % BLOCK_SIZE * SLOT_SIZE
     return range(first, first + SLOT_SIZE)
+
+
+def has_containers(context: Context, slot: Address) -> bool:
+    """Return whether a local container has an address of a slot. O(interfaces)."""
+    records = (record for _, record in context.facts.of(context.me, AttachmentRecord) if record.network)
+    cidrs = (cidr_of(text) for record in records for text in record.addresses)
+    return any(cidr.address in addresses_of_slot(slot, cidr.subnet) for cidr in cidrs)

@@ -13,11 +13,12 @@ from dataclasses import dataclass
 from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import Mark
-from core.facts.keys import home_key, read_address_key, read_retired_key
+from core.facts.keys import ADDRESS_PREFIX, home_key, read_address_key, read_retired_key
 from core.facts.removed_peers import removals, removed_peers
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
+from core.ipam import slots
 from core.ipam.address_range import Universe, sizes_of
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.leases import Leases
@@ -39,6 +40,9 @@ WAITING = "waiting for IP(s) to become available"
 READY = "ready"
 CONFLICTS_SHOWN_MAX = 100
 """The maximum number of conflicts in a status. The first ones are enough to diagnose the cause."""
+UNLISTED = (slots.HOLDER,)
+"""The holders whose leases are no container's address. Lists and counts of addresses omit them."""
+_UNLISTED_KEYS = tuple(f"{ADDRESS_PREFIX}{holder}/" for holder in UNLISTED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,7 +262,7 @@ def _state(owners: tuple[OwnerStatus, ...], pending: tuple[tuple[PendingAllocati
 
 
 def _parts(context: Context, universe: Universe, leases: Leases, space: Space | None) -> tuple[PartStatus, ...]:
-    used = sizes_of(universe, (address for address, _ in leases.items()))
+    used = sizes_of(universe, (address for address, ident in leases.items() if ident not in UNLISTED))
     return tuple(
         PartStatus(
             cidr=str(part),
@@ -280,8 +284,9 @@ def _owners(context: Context, universe: Universe, labels: PeerLabels, view: Ring
             shares[peer] = (*before[:index], count, *before[index + 1 :])
     shares.pop(NOBODY, None)
     active: dict[PeerName, list[Address]] = {}
-    for peer, _, record in context.facts.all(AddressRecord):
-        active.setdefault(peer, []).append(Address(record.address))
+    for peer, key, record in context.facts.all(AddressRecord):
+        if not key.startswith(_UNLISTED_KEYS):
+            active.setdefault(peer, []).append(Address(record.address))
     peers = [me, *(peer for peer in sorted(shares) if peer != me)]
     return tuple(
         OwnerStatus(
@@ -313,7 +318,7 @@ def _entries(context: Context, labels: PeerLabels, view: RingView) -> tuple[Entr
 
 def _held_by_ident(leases: Leases) -> tuple[tuple[str, tuple[Cidr, ...]], ...]:
     idents = sorted(dict.fromkeys(ident for _, ident in leases.items()))
-    return tuple((ident, leases.of(ident)) for ident in idents)
+    return tuple((ident, leases.of(ident)) for ident in idents if ident not in UNLISTED)
 
 
 def _idle(context: Context, leases: Leases, delayed_release: DelayedRelease) -> tuple[IdleStatus, ...]:
@@ -363,7 +368,7 @@ def _conflicts(
     }
     for peer, key, record in context.facts.all(AddressRecord):
         is_superseded = record.address in provisional and not context.network.reachable(peer)
-        if counts[record.address] > 1 and peer not in dead and not is_superseded:
+        if counts[record.address] > 1 and peer not in dead and not is_superseded and not key.startswith(_UNLISTED_KEYS):
             users.setdefault(record.address, OrderedSet()).add((peer, read_address_key(key)[0]))
     for address in sorted(users):
         if len(users[address]) > 1:

@@ -9,6 +9,7 @@ No address is allocated twice as long as the ring gives no address to two hosts,
 - The attachment is written in the step in which its address is chosen. It is the only record of that address.
 
 `core.attach.attachments` calls `wait_for`. A host keeps its slots, so only a first or further slot needs another host.
+In a small network, it leases the first one before any container needs it, because the owner may be down by then.
 
 A request with a position prefers the address at that position, so that a service keeps its address. Positions count
 from the top of each slot, in the order of the leases. Other requests are served from the bottom.
@@ -21,24 +22,37 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from core.component import Component
+from core.config import WEAVE_NET
 from core.context import Context
 from core.defaults import NETWORK_PREFIX
 from core.facts.causes import Cause, Reason
 from core.facts.keys import address_key
-from core.facts.types import AddressRecord, AttachmentRecord
+from core.facts.types import AddressRecord, MigrationRecord
 from core.health.diagnostic import ReportedProblem
 from core.ipam.allocation.allocator import START_MS, Allocator
 from core.ipam.allocation.mode import Mode
-from core.ipam.allocation.pending_allocations import Callback
+from core.ipam.allocation.pending_allocations import CATCHING_UP, Callback, PendingAllocation
 from core.ipam.allocation.pending_reasons import STUCK, Obstacle
-from core.ipam.slots import HOLDER, RANGE_PREFIX_MAX, SLOT_SIZE, SLOTS_MAX, addresses_of_slot, slot_block
+from core.ipam.slots import (
+    HOLDER,
+    RANGE_PREFIX_MAX,
+    SLOT_SIZE,
+    SLOTS_MAX,
+    addresses_of_slot,
+    has_containers,
+    slot_block,
+)
 from core.networks.claims import SUBNET_SIZE, Claims, overlaps
 from core.networks.conflicts import conflicts
-from core.types import Address, Cidr, Subnet, cidr_of
+from core.types import Address, Cidr, Subnet
 
 TIMER = "networks/patience"
 PATIENCE_MS = 4_000
 """How long a request waits for a slot that no host can grant. An owner that has just started connects in that time."""
+DEADLINE_MS = 15_000
+"""After this, the next timer refuses a request with its reason, before the plugin gives up at 20 s without one."""
+EARLY_HOSTS_MAX, EARLY_PREFIX_MAX = 8, 16
+"""With more hosts or a smaller range, slots or addresses are too scarce to lease a slot that may never be used."""
 POSITION_MAX = 4 * SLOT_SIZE
 """A higher position is ignored, because slots are scarce, and a host leases those up to the position."""
 LEASE = "networks/slot"
@@ -74,7 +88,7 @@ class NetworkAddresses(Component):
         self._claims = Claims(context)
         self._pending: dict[str, _Request] = {}
         """`Attachments` limits their number."""
-        self._is_leasing = False
+        self._leasing: PendingAllocation | None = None
         self._is_timer_set = False
 
     def wait_for(self, key: str, network: str, callback: Callback, position: int = 0) -> None:
@@ -101,8 +115,12 @@ class NetworkAddresses(Component):
                 self._claims.refresh()
         if self._pending and (is_ready or self._allocator.mode is Mode.WAITING):
             self._lease(is_further=is_ready)
-        elif self._is_leasing:
-            self._is_leasing = False
+        elif is_ready and not slots and self._may_lease_early():
+            # Containers go first, because an owner serves one request of a host at a time.
+            if self._leasing is not None or not self._allocator.waiting:
+                self._lease(is_further=True)
+        elif self._leasing is not None:
+            self._leasing = None
             self._allocator.cancel_wait(LEASE)
         if self._pending and not self._is_timer_set:
             self._is_timer_set = True
@@ -114,7 +132,7 @@ class NetworkAddresses(Component):
         self.facts_changed()
         self._is_timer_set = False
         for key, request in tuple(self._pending.items()):
-            if self._is_due(request) and key in self._pending and (problem := self._obstacle(request.network)):
+            if self._is_due(request) and key in self._pending and (problem := self._obstacle(request)):
                 self._pending.pop(key).callback(problem)
 
     def problems(self) -> Iterator[ReportedProblem]:
@@ -136,10 +154,21 @@ class NetworkAddresses(Component):
             return f"--network-range {whole} overlaps --ipalloc-range {universe}: {SAME_RANGE}, outside of it"
         return ""
 
+    def _may_lease_early(self) -> bool:
+        config, facts, space = self._context.config, self._context.facts, self._allocator.space
+        if not config.has_plugin or config.ephemeral_ms or config.seed.mode == "observer" or self._block is None:
+            return False
+        assert config.universe is not None, "it has the block"
+        assert space is not None, "the allocator is active"
+        if config.universe.parts[0].prefix > EARLY_PREFIX_MAX or len(facts.peers()) > EARLY_HOSTS_MAX:
+            return False
+        return not facts.has(MigrationRecord) and WEAVE_NET not in space.owners()
+
     def _usable_slots(self) -> list[Address] | None:
         """Return the slots that this host may allocate from; None while it must not allocate at all."""
         allocator = self._allocator
-        if not (self._pending or allocator.held(HOLDER)) or allocator.mode is not Mode.ACTIVE:
+        is_needed = self._pending or allocator.held(HOLDER) or self._context.config.has_plugin
+        if not is_needed or allocator.mode is not Mode.ACTIVE:
             return None
         space, block = allocator.space, self._block
         assert space is not None, "the allocator is active"
@@ -156,11 +185,7 @@ class NetworkAddresses(Component):
         facts, ring = self._context.facts, self._allocator.ring
         owner = None if ring is None else ring.view().owner_at(slot)
         lease = None if owner is None else facts.get(owner, address_key(HOLDER, slot), AddressRecord)
-        if lease is not None and owner != self._context.me:
-            return False
-        records = (record for _, record in facts.of(self._context.me, AttachmentRecord) if record.network)
-        cidrs = (cidr_of(text) for record in records for text in record.addresses)
-        return any(cidr.address in addresses_of_slot(slot, cidr.subnet) for cidr in cidrs)
+        return (lease is None or owner == self._context.me) and has_containers(self._context, slot)
 
     def _choose(self, request: _Request, slots: list[Address]) -> tuple[Cidr] | str | None:
         """Return a free address, or an error; None if the request needs a further slot."""
@@ -192,35 +217,44 @@ class NetworkAddresses(Component):
         return ordered[position - 1 : position] + ordered[::-1]
 
     def _lease(self, *, is_further: bool) -> None:
-        assert self._block is not None, "requests are refused without it"
-        if self._is_leasing:
+        """Request a slot. Unless `is_further`, that has the ring created, and may return a slot that this host has."""
+        context, block, is_background = self._context, self._block, not self._pending
+        assert block is not None, "requests are refused without it"
+        if self._leasing is not None and self._leasing.is_background == is_background:
             return
-        self._is_leasing = True
-        if is_further:
-            unusable = Cidr(self._block.lo, self._block.prefix)
-            self._allocator.wait_for_replacement(LEASE, HOLDER, unusable, self._leased, WHY)
-        else:
-            # This has the ring created if there is none. It returns a slot that this host has, or will recover.
-            self._allocator.wait_for(LEASE, HOLDER, (self._block,), self._leased, WHY)
+        self._leasing = PendingAllocation(
+            LEASE,
+            HOLDER,
+            (block,),
+            self._leased,
+            WHY,
+            replaces=block.lo if is_further else None,
+            # A reinstalled host does not know yet which slots it has granted. A random one is probably free.
+            choice=context.entropy.getrandbits(32) if context.config.has_plugin else 0,
+            is_background=is_background,
+        )
+        self._allocator.wait_for_slot(self._leasing)
 
     def _leased(self, result: tuple[Cidr, ...] | str) -> None:
-        self._is_leasing = False
+        self._leasing = None
         if not isinstance(result, str):
             self.facts_changed()
             return
         while self._pending:
             self._pending.pop(next(iter(self._pending))).callback(result)
 
-    def _obstacle(self, network: str) -> str:
-        """Return why a request needs an operator; empty if it may still succeed."""
-        context, allocator = self._context, self._allocator
+    def _obstacle(self, request: _Request) -> str:
+        """Return why a request must be refused; empty if it may still succeed in time."""
+        context, allocator, network = self._context, self._allocator, request.network
+        is_late = context.at.mono_ms >= request.since_ms + DEADLINE_MS
         if context.rejection and allocator.mode is Mode.WAITING:
             return context.rejection
         if allocator.is_suspended:
-            return allocator.suspension if context.at.mono_ms >= context.started_ms + START_MS else ""
+            return allocator.suspension if is_late or context.at.mono_ms >= context.started_ms + START_MS else ""
         delay, held = allocator.delay(LEASE), len(self._usable_slots() or ())
         if delay.obstacle not in STUCK:
-            return ""
+            why = f"this host cannot allocate an address on the network {network} yet: {delay.why or CATCHING_UP.why}"
+            return f"{why}; see 'weave status connections', then try again" if is_late else ""
         need = "this host needs a first slot of addresses for networks of the driver weavenet"
         if held:
             need = f"this host has used its {held * SLOT_SIZE} addresses in the network {network}, and needs a new slot"

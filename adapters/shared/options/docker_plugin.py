@@ -6,11 +6,12 @@ import argparse
 import json
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 
 from adapters.shared.docker.networks import DRIVERS
 from adapters.shared.options import docker_proxy as docker_options
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from core.config import Config
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS
 from core.types import IPV4
 
@@ -61,6 +62,10 @@ class PluginOptions(FeatureOptions):
     """Connect the agent to the hosts of Docker's swarm."""
     log_level: str = "info"
     """The minimum log level."""
+
+    def adapted(self, config: Config) -> Config:
+        """Tell the replica whether containers can join named networks."""
+        return replace(config, has_plugin=any(driver.name == NAMED_DRIVER for driver in self.drivers))
 
     def boot_args(self) -> Iterable[str]:
         """Return the option that makes the plugin wait for Docker at boot."""

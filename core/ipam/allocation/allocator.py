@@ -301,6 +301,10 @@ class Allocator(Component):
         """Assign a further address in the subnet of `old` to `ident`, now or later; see `wait_for`."""
         self._enqueue(PendingAllocation(key, ident, (old.subnet,), callback, why, replaces=old.address))
 
+    def wait_for_slot(self, allocation: PendingAllocation) -> None:
+        """Lease a slot, now or later; see `wait_for`. This replaces a pending request with the same key."""
+        self._enqueue(allocation)
+
     def cancel_wait(self, key: str) -> None:
         """Drop a pending request; it leaves nothing behind. An unknown key is ignored."""
         if self._dequeue(key) is not None:
@@ -370,7 +374,7 @@ class Allocator(Component):
             parts.space_requests.refused(source, body)
         else:
             if body.exact:
-                self._reclaim_from_exited(body.lo)
+                self._reclaim_unused(body.lo)
             wants = (want for allocation in self._pending.values() for want in allocation.wants)
             is_wanted = any(not isinstance(want, Cidr) and body.lo in want for want in wants)
             why = "it is cut off or shutting down"
@@ -461,8 +465,8 @@ class Allocator(Component):
 
     @property
     def waiting(self) -> int:
-        """Count of pending requests for addresses."""
-        return len(self._pending)
+        """Count of pending requests for addresses that a client waits for."""
+        return len(self._awaited())
 
     @property
     def ring(self) -> Ring | None:
@@ -478,12 +482,15 @@ class Allocator(Component):
             return None
         space, taking = (None, None) if self._parts is None else (self._parts.space, self._parts.takeover)
         shortages: Shortages = {}
-        pending = tuple((allocation, self._delay_of(shortages, allocation)) for allocation in self._pending.values())
+        pending = tuple((allocation, self._delay_of(shortages, allocation)) for allocation in self._awaited())
         parts = (self._context, self.bootstrap, self.leases, self._delayed_release)
         status = describe(*parts, self._duplicates.describe(), space, taking, pending)
         return replace(status, warnings=(*warnings, *status.warnings, *self._nested.warnings()))
 
     # Internal.
+
+    def _awaited(self) -> tuple[PendingAllocation, ...]:
+        return tuple(allocation for allocation in self._pending.values() if not allocation.is_background)
 
     def _timer_handlers(self) -> dict[str, Callable[[], None]]:
         """Return the handlers of the components that exist at present, by the name of their timer."""
@@ -518,7 +525,7 @@ class Allocator(Component):
             if self.bootstrap is not None and self.bootstrap.ring is None:
                 self.bootstrap.need()
             self._serve_pending()
-            self._timeouts.arm(self._pending)
+            self._timeouts.arm(self._awaited())
 
     def _serve_pending(self) -> None:
         """Try all pending requests, oldest first."""
@@ -547,7 +554,7 @@ class Allocator(Component):
                 continue
             for want in allocation.wants:
                 if isinstance(want, Cidr):
-                    self._reclaim_from_exited(want.address)
+                    self._reclaim_unused(want.address)
                     shortages.clear()
             refusal = self._duplicates.refusal(allocation.key)
             result = AllocationFailed(refusal) if refusal else self._look(parts, allocation, shortages)
@@ -595,14 +602,13 @@ class Allocator(Component):
             for want in allocation.wants
         )
 
-    def _reclaim_from_exited(self, address: Address) -> None:
-        """Release a specifically requested address if it is only reserved for a container that has exited."""
+    def _reclaim_unused(self, address: Address) -> None:
+        """Release a specifically requested address if only an exited container or an unused slot reserves it."""
         holder = self.leases.at(address)
-        if (
-            holder is not None
-            and self._delayed_release.is_held_for_restart(holder, address)
-            and not self.is_waiting(holder)
-        ):
+        if holder is None or self.is_waiting(holder):
+            return
+        is_unused_slot = holder == slots.HOLDER and not slots.has_containers(self._context, address)
+        if is_unused_slot or self._delayed_release.is_held_for_restart(holder, address):
             self.leases.drop(holder, address)
 
     def _record_leases(self, allocation: PendingAllocation, cidrs: tuple[Cidr, ...]) -> None:
@@ -615,8 +621,13 @@ class Allocator(Component):
                 text = f"{allocation.ident} gets {cidr}, which is inside {subnet} and can reach its containers"
                 self._context.log(LogLevel.WARNING, f"{text}, because no host has granted another address; {REMEDY}")
             if cidr.address in self._universe:
-                self.leases.take(allocation.ident, cidr, allocation.why)
+                self.leases.take(allocation.ident, cidr, allocation.why, self._lease_time_ms(allocation.ident))
         self._delayed_release.addresses_assigned(allocation.ident, cidrs, allocation.why)
+
+    def _lease_time_ms(self, ident: str) -> int:
+        """Return the time of a new lease. Those of slots ascend whatever the clock does, because they order them."""
+        earlier = (self.leases.record(ident, slot.address) for slot in self.held(ident) if ident == slots.HOLDER)
+        return max([self._context.at.wall_ms, *(lease.at_ms + 1 for lease in earlier if lease is not None)])
 
     def is_waiting(self, ident: str) -> bool:
         return any(allocation.ident == ident for allocation in self._pending.values())
@@ -639,14 +650,14 @@ class Allocator(Component):
     def _check_timeouts(self) -> None:
         is_idle = self._ready() is None
         delay_of = partial(self._delay_of, {})
-        for allocation in self._timeouts.expired(tuple(self._pending.values()), delay_of, is_idle=is_idle):
+        for allocation in self._timeouts.expired(self._awaited(), delay_of, is_idle=is_idle):
             if self._dequeue(allocation.key) is not None:
                 allocation.callback(self._context.rejection)
         if is_idle and self._context.rejection:
             for request in self._prime_requests:
                 self._context.refuse(request, self._context.rejection)
             self._prime_requests.clear()
-        self._timeouts.arm((*self._pending, *self._prime_requests))
+        self._timeouts.arm((*self._awaited(), *self._prime_requests))
 
     def _make_parts(self) -> RingParts | None:
         if self._parts is None and self.bootstrap is not None and self.bootstrap.ring is not None:

@@ -55,6 +55,10 @@ class PendingAllocation:
     """The ident uses the addresses already, so the network is not probed for them."""
     replaces: Address | None = None
     """An address of the ident that does not count: the request is for another one in its place."""
+    choice: int = 0
+    """Selects one of the free addresses, modulo their number; 0 for the lowest. Only for small subnets."""
+    is_background: bool = False
+    """No client waits for it, so its delay is not reported."""
 
     @property
     def is_claim(self) -> bool:
@@ -194,17 +198,22 @@ class AddressFinder:
             return AddressesFound((same[0],))
         if shortages is not None and (subnet, taken, may_nest) in shortages:
             return shortages[subnet, taken, may_nest]
-        result = self._search(subnet, taken, may_nest=may_nest)
+        result = self._search(subnet, taken, allocation.choice, may_nest=may_nest)
         if shortages is not None and isinstance(result, SpaceNeeded):
             shortages[subnet, taken, may_nest] = result
         return result
 
-    def _search(self, subnet: Subnet, taken: tuple[Address, ...], *, may_nest: bool) -> AddressesFound | SpaceNeeded:
+    def _search(
+        self, subnet: Subnet, taken: tuple[Address, ...], choice: int, *, may_nest: bool
+    ) -> AddressesFound | SpaceNeeded:
         hosts = self._universe.clip(subnet)
         assert hosts is not None, "others were refused when they came"
         used = [*taken, *self._foreign_addresses]
         avoided, outside = [*used, *self._leases.named], self._nested.outside(*hosts)
         address = self._space.lowest_free(*hosts, avoided, within=outside)
+        if address is not None and choice:
+            free = [at for run in self._space.preferred_runs(*hosts, avoided, within=outside) for at in range(*run)]
+            address = Address(free[choice % len(free)])
         if address is None and outside != (hosts,):
             if not may_nest:
                 keys, has_donor = self._space_requests.choose_among(outside)

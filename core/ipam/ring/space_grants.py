@@ -17,6 +17,7 @@ from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.ring.owned_ranges import Range, Space
 from core.ipam.ring.ring import Ring
 from core.ipam.ring.ring_membership import RingMembership
+from core.ipam.slots import slot_block
 from core.protocol.messages import SpaceAsk
 from core.types import Address, PeerName, address_text
 
@@ -103,7 +104,10 @@ class SpaceGrants:
 
     def _block(self, lo: Address, hi: Address, size: int, request: SpaceAsk) -> Range:
         """Return up to `size` addresses from the upper half of the free range `[lo, hi)`."""
-        middle = Address(lo + (hi - lo) // 2)
+        # Slots at the end of a large range do not shift its middle, so they do not change the addresses of containers.
+        slots = slot_block(self._ring.universe)
+        end = slots.hi - 1 if slots is not None and hi == slots.lo and hi - lo > 4 * FIRST_BLOCK_MAX else hi
+        middle = Address(lo + (end - lo) // 2)
         # The last address of a subnet is never used. It is granted with its neighbours, so that no fragment is left.
         if hi == request.hi and self._space.free_count(hi, hi + 1):
             hi = Address(hi + 1)

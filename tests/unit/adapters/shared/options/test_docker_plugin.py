@@ -28,3 +28,9 @@ def test_plugin_uses_the_docker_unix_socket_even_if_docker_host_is_tcp(
     assert settings.proxy is not None
     assert (plugin.docker, settings.proxy.docker) == (docker_host, env["DOCKER_HOST"])
     assert settings.proxy.listen == ("tcp://127.0.0.1:12375",)
+
+
+def test_the_replica_learns_whether_the_driver_for_named_networks_runs() -> None:
+    assert parse((*NAME, "--plugin=true"), {}).config.has_plugin
+    assert not parse((*NAME, "--plugin=false"), {}).config.has_plugin
+    assert not parse((*NAME, "--plugin=true", "--plugin-mesh-socket=/run/other.sock"), {}).config.has_plugin
