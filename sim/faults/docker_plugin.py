@@ -29,6 +29,8 @@ from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.state import User
 from sim.faults.containers import has_room
 from sim.faults.generator import GeneratorContext
+from sim.faults.machines import CutPower, Start
+from sim.faults.policies import LABELS
 from sim.simulation import USERS_MAX, Simulation
 from sim.world.docker import PluginContainer
 from sim.world.host import Host
@@ -53,6 +55,10 @@ NETWORKS = ("shop_default", "blog121_default", "proxy")
 """The first two have the same hash, so they conflict if they are created apart."""
 REPLICAS, ON_NETWORKS_MAX = (1, 1, 1, 1, 1, 2, 2, 17), 20
 """How many containers a host starts at once on a named network, and how many it runs on all of them."""
+POSITIONS = (0, 0, 0, 0, 0, 1, 1, 2, 3, 17)
+"""The preferred addresses. Some collide, and the last one is in a second slot."""
+REBOOTED = 0.15
+"""Probability that a restart is that of the whole machine."""
 TAKEN_DOWN = 0.25
 """Probability that a change stops all containers of a named network."""
 
@@ -67,6 +73,10 @@ class StartPluginContainer(HostAction):
     """It is also on a network of Docker's own."""
     network: str = ""
     """The name of a network of the driver `weavenet`, on which it is instead of `weave`."""
+    position: int = 0
+    """Which of its host's addresses in that network it prefers, counted from 1; 0 for any."""
+    label: str = ""
+    """A label for policies, such as `app=a`."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
@@ -82,8 +92,8 @@ class StartPluginContainer(HostAction):
                 host, NEIGHBOUR, Description(NEIGHBOUR, NEIGHBOUR, READY, False, (endpoint,))
             )
         simulation.has_named_networks |= bool(self.network)
-        created = _created(self.container, self.network, is_on_bridge=self.is_on_bridge)
-        known[self.container] = PluginContainer(created, self.network)
+        created = _created(self.container, self.network, self.label, is_on_bridge=self.is_on_bridge)
+        known[self.container] = PluginContainer(created, self.network, self.position)
         simulation.docker.change_on_network(host, self.container, created)
         _start(simulation, host, known[self.container])
         return True
@@ -196,7 +206,9 @@ class _Start:
             self._join(cidr)
 
         event = AttachRequested(RequestId(0), self.user.endpoint, IFNAME, "", (), True, network=self.user.network)
-        self._send("join-network", lambda request: replace(event, request=request), joined)
+        self._send(
+            "join-network", lambda request: replace(event, request=request, position=self.container.position), joined
+        )
 
     def _create_endpoint(self, cidr: str) -> None:
         name = self.user.endpoint
@@ -214,7 +226,7 @@ class _Start:
     def _run(self, starting: Description) -> None:
         simulation, host = self.simulation, self.host
         if self.user.name in simulation.expected.users[host.index]:
-            self.container.is_kept = True
+            self.container.is_kept, self.container.address = True, self.user.addresses[0]
             simulation.docker.join(host, starting)
             simulation.docker.change_on_network(host, starting.id, replace(starting, labels=(("route", starting.id),)))
             self._await_names()
@@ -275,7 +287,25 @@ def network_changes(context: GeneratorContext) -> Iterator[Action]:
     for host in entropy.sample(simulation.world.hosts, entropy.randint(1, len(simulation.world.hosts))):
         count = sum(bool(user.network) for user in simulation.expected.users[host.index].values())
         for _ in range(min(entropy.choice(REPLICAS), ON_NETWORKS_MAX - count)):
-            yield StartPluginContainer(HostIndex(host.index), f"n{context.next('network container')}", network=network)
+            name, position = f"n{context.next('network container')}", entropy.choice(POSITIONS)
+            yield StartPluginContainer(HostIndex(host.index), name, False, network, position, entropy.choice(LABELS))
+
+
+def restarts(context: GeneratorContext) -> Iterator[Action]:
+    """Restart one container of a host, or reboot the host and restart all."""
+    host = context.host()
+    if host is None or not (kept := list(restart_all(context, host))):
+        return
+    if context.entropy.random() < REBOOTED:
+        yield from (CutPower(HostIndex(host.index)), Start(HostIndex(host.index)), *kept)
+    else:
+        yield context.entropy.choice(kept)
+
+
+def restart_all(context: GeneratorContext, host: Host) -> Iterator[Action]:
+    """Restart the containers that have run on a host, as their restart policies do after a reboot."""
+    containers = context.simulation.plugin_containers.get(host.index, {})
+    yield from (RestartPluginContainer(HostIndex(host.index), ident) for ident, it in containers.items() if it.is_kept)
 
 
 def stop_all(simulation: Simulation) -> None:
@@ -333,7 +363,7 @@ def _start(simulation: Simulation, host: Host, container: PluginContainer) -> No
         _Start(simulation, host, user, container).allocate(str(host.config.universe.parts[0]))
 
 
-def _created(container: str, network: str, *, is_on_bridge: bool) -> Description:
+def _created(container: str, network: str, label: str, *, is_on_bridge: bool) -> Description:
     name, aliases = network or DOCKER_NETWORK, (dotted_alias(container),)
     endpoints = [Endpoint(name, is_ours=True, aliases=aliases, has_relay=True, is_named=bool(network))]
     endpoints += [Endpoint(BRIDGE)] if is_on_bridge else []
@@ -347,7 +377,7 @@ def _created(container: str, network: str, *, is_on_bridge: bool) -> Description
         labels=(),
         hostname=Hostname(container),
         namespace="default",
-        policy_labels=(f"container={container}",),
+        policy_labels=(label or f"container={container}",),
         stop_signal=SIGTERM,
     )
 
@@ -359,7 +389,7 @@ def _containers(simulation: Simulation, host: Host) -> dict[str, User]:
 def _delete_endpoint(simulation: Simulation, host: Host, user: User) -> None:
     simulation.expected.release_all(host.index, user.name)
     simulation.world.end_netns(host, user.endpoint)
-    _release(simulation, host, [user.endpoint], [user.name])
+    _release(simulation, host, [user.endpoint], [] if user.network else [user.name])
     _report_exited(simulation, host)
 
 

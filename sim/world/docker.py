@@ -35,7 +35,10 @@ class PluginContainer:
     created: Description
     network: str
     """Its named network; empty for `weave`."""
+    position: int
     starts: int = 0
+    address: str = ""
+    """That of its latest run."""
     is_kept: bool = False
     """Whether it has run, and has not been removed."""
 
