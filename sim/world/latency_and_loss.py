@@ -49,11 +49,6 @@ class Path:
     size_max: int = 0
     """Larger messages are dropped, as in an MTU black hole; 0 for no limit."""
 
-    @property
-    def weighs(self) -> bool:
-        """Return whether the size of a message affects its delivery."""
-        return bool(self.bytes_per_s or self.size_max)
-
 
 @dataclass(slots=True)
 class Link:
