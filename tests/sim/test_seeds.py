@@ -9,16 +9,16 @@ from sim.explore.campaign import Campaign, explore
 from sim.explore.coverage import Tally
 from tests.sim.rare import RARE, UNIT
 
-SEEDS = (*range(45), 246)
+SEEDS = (*range(90), 246)
 """The last seed generates a rare fault: NAT mappings that expire."""
-TAKEOVER_SEEDS = range(12)
-EDGE_SEEDS = range(8)
-SERVICE_SEEDS = range(6)
-CLUSTER_SEEDS = range(3)
-POLICY_SEEDS = range(4)
-EPHEMERAL_SEEDS = range(3)
-REINSTALL_SEEDS = range(3)
-AGEING_SEEDS = range(1)
+TAKEOVER_SEEDS = range(24)
+EDGE_SEEDS = range(16)
+SERVICE_SEEDS = range(12)
+CLUSTER_SEEDS = range(6)
+POLICY_SEEDS = range(8)
+EPHEMERAL_SEEDS = range(6)
+REINSTALL_SEEDS = range(6)
+AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
