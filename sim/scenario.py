@@ -114,6 +114,8 @@ class HostSpec:
     """Whether its kernel's ESP also supports ChaCha20-Poly1305."""
     has_aes: bool = True
     """Whether its CPU has AES instructions."""
+    plugin: bool = False
+    """Whether it was launched with `--plugin`, so that it may lease its first slot before a container needs it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +199,7 @@ class Scenario:
                 esp=host.esp,
                 esp_chacha20=host.esp and host.esp_chacha20,
                 has_aes=host.has_aes,
+                has_plugin=host.plugin,
                 rotate_ms=self.rotate_ms,
                 rotate_bytes=self.rotate_bytes,
                 is_node=self.cluster and host.cluster != "none",
