@@ -233,15 +233,15 @@ _CONTAINERS = {
         traits=Trait.ROOT,
     ),
     "compose-override": Command(
-        "adapters.command.compose_override:compose_override",
+        "adapters.command.compose.override:compose_override",
         "Print a Compose override file whose networks span hosts",
         ("",),
         "docker compose -f compose.yaml config | weave compose-override >weave.yaml",
         details=(
+            "It is for Compose 1.29 and for tools that pass their own files; otherwise use 'weave compose-up'.\n"
             "It reads the output of 'docker compose config' on standard input, and needs neither root nor the agent.\n"
             "Standard error lists what it cannot convert, and the command that creates each external network.\n"
-            "Pass Compose the same --profile options as for 'up'.\n"
-            "To use the file, add the line COMPOSE_FILE=compose.yaml:weave.yaml to the project's .env."
+            "Pass Compose the same --profile options as for 'up', and the file after the project's own."
         ),
     ),
     "env": Command(

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 import yaml
 
-from adapters.command import compose_config
 from adapters.command.cli import main
+from adapters.command.compose.config import SIZE_MAX, to_yaml
 
 Convert = Callable[[str | bytes], tuple[int, Any, str]]
 OURS = {"driver": "weavenet", "ipam": {"driver": "null"}}
@@ -56,11 +56,14 @@ def test_networks_move_to_the_driver_and_keep_their_names_and_isolation(convert:
     status, override, notes = convert(text)
     assert (status, override) == (0, {"version": "2.4", "networks": CONVERTED})
     command = "docker network create --driver weavenet --ipam-driver null proxy"
-    assert notes == f"network proxy is external; create it on each host: {command}\n"
+    assert notes.splitlines() == [
+        "network named: the override repeats its name company.net; to keep a variable, use 'config --no-interpolate'",
+        f"network proxy is external; create it on each host: {command}",
+    ]
 
 
-def test_names_that_compose_derives_from_the_project_are_not_fixed(convert: Convert) -> None:
-    text = "{name: shop, services: {a: {networks: {b: null}}}, networks: {b: {name: shop_b, labels: {x: hunter2}}}}"
+def test_names_that_compose_2_may_have_derived_or_interpolated_are_not_fixed(convert: Convert) -> None:
+    text = "{name: shop, services: {a: {networks: {b: null}}}, networks: {b: {name: prod-net, labels: {x: hunter2}}}}"
     assert convert(text) == (0, {"networks": {"b": OURS}}, "")
 
 
@@ -78,6 +81,7 @@ def test_labels_that_compose_1_would_drop_are_reported_but_not_copied(convert: C
         ("{driver: macvlan}", "", "driver macvlan"),
         ("{driver: weavemesh}", "", "already spans hosts"),
         ("{driver_opts: {key: hunter2}}", "", "driver_opts"),
+        ("{driver_opts: {com.docker.network.bridge.enable_icc: 'false'}}", "", "restrict access"),
         ("{ipam: {driver: dhcp}}", "", "IPAM driver"),
         ("{external: true, name: host}", "", "Docker's own network"),
     ],
@@ -89,6 +93,26 @@ def test_an_unsupported_network_is_left_alone(convert: Convert, network: str, en
     assert (status, override) == (0, {"networks": {"default": OURS}})
     assert notes.startswith("network lan is not converted")
     assert reason in notes
+
+
+def test_options_that_restrict_nothing_are_no_obstacle(convert: Convert) -> None:
+    options = {"com.docker.network.bridge.name": "hunter2", "works.weave.multicast": "false"}
+    _, override, notes = convert(json.dumps({"services": {"a": {}}, "networks": {"default": {"driver_opts": options}}}))
+    assert override["networks"]["default"] == OURS | {"driver_opts": {"works.weave.multicast": "false"}}
+    assert notes.endswith("ignored: com.docker.network.bridge.name\n")
+
+
+def test_settings_that_trust_only_dockers_range_are_named_without_their_values(convert: Convert) -> None:
+    services = {
+        "a": {"environment": {"PROXIES": "hunter2 172.16.0.0/12", "BOTH": "172.16.0.0/12,10.0.0.0/8", "NONE": None}},
+        "b": {"environment": ["RELAY=172.18.0.1/16", "ODD=999.1.1.1/99"], "command": ["--trust=172.16.0.0/12"]},
+    }
+    assert ": PROXIES of a, the command of b, RELAY of b;" in convert(json.dumps({"services": services}))[2]
+
+
+@pytest.mark.parametrize("key", ["08", "1e3", "0o7", "no"])
+def test_keys_that_any_yaml_version_reads_as_another_type_are_quoted(key: str) -> None:
+    assert to_yaml({key: 0}) == f"'{key}': 0\n"
 
 
 def test_a_network_mode_is_reported_unless_it_follows_another_service(convert: Convert) -> None:
@@ -124,7 +148,7 @@ REFUSED = {
     "refers to other": "{services: {a: {}}, include: [other.yaml]}",
     "UTF-8": b"services: \xff hunter2",
     "nested too deeply": "[" * 100_000,
-    "bytes, which is the limit": "#" * (compose_config.SIZE_MAX + 1),
+    "bytes, which is the limit": "#" * (SIZE_MAX + 1),
     "aliases are expanded": BOMB,
     "once its aliases": "services: &a {web: *a}",
 }

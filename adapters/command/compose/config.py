@@ -1,4 +1,4 @@
-"""Parses the output of `docker compose config`: YAML or JSON.
+"""Parses the output of `docker compose config`, which is YAML or JSON, and writes override files.
 
 The input contains the project's environment values, so no error message quotes it.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+from collections.abc import Mapping
 from typing import Any, BinaryIO, ClassVar
 
 import yaml
@@ -19,6 +20,10 @@ SIZE_MAX = 2 * 1024 * 1024
 NODES_MAX = 500_000
 """The maximum number of values once aliases are expanded, which is also about the most that fit into `SIZE_MAX`."""
 TAG = "tag:yaml.org,2002:"
+RESET = ...
+"""As a value in an override, this removes the key from the project's own files."""
+# Any: a part of a Compose file or of a response, whose fields are validated where they are used.
+Fields = Mapping[str, Any]
 
 
 class ComposeError(Exception):
@@ -51,12 +56,29 @@ def read_config(source: BinaryIO) -> Any:
         raise ComposeError(f"is not one valid YAML or JSON document{place}") from None
 
 
+def to_yaml(document: Fields) -> str:
+    """Return the text of an override file."""
+    return str(yaml.dump(document, Dumper=_Dumper, sort_keys=False))
+
+
+class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
+    """Quotes what only YAML 1.2 reads as a number, such as `08` and `1e3`."""
+
+    def ignore_aliases(self, _data: object) -> bool:
+        return True
+
+
+_Dumper.add_implicit_resolver(f"{TAG}float", re.compile(r"[-+.0-9]"), list("-+.0123456789"))
+_Dumper.add_representer(type(RESET), lambda dumper, _: dumper.represent_scalar("!reset", "null"))
+
+
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
     """Guesses no types. Compose 2 writes YAML 1.2, in which `no`, `53:53` and `=` are strings."""
 
     yaml_implicit_resolvers: ClassVar[dict[str, Any]] = {}
     yaml_constructors: ClassVar[dict[str | None, Any]] = {
         None: yaml.SafeLoader.construct_undefined,
+        "!reset": yaml.SafeLoader.construct_yaml_null,
         **{f"{TAG}{name}": yaml.SafeLoader.yaml_constructors[f"{TAG}{name}"] for name in ("map", "seq", "null")},
         **{
             f"{TAG}{name}": yaml.SafeLoader.construct_yaml_str

@@ -1,41 +1,46 @@
 """`weave compose-override`: prints a Compose file that moves a project's networks to the driver `weavenet`.
 
 It needs neither root, Docker nor the agent. Of its input, it prints only the file format's version and the names of
-networks, drivers and services.
+networks, drivers, services and variables. `weave compose-up` converts networks with the same function.
 
 Compose 2 merges an override into a network's definition, but Compose 1 replaces the definition. The override therefore
-repeats the network's `name` and flags; without `internal`, the network would lose its isolation.
+repeats the network's flags, and for Compose 1 its `name`; without `internal`, the network would lose its isolation.
 """
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shlex
 import sys
 from collections.abc import Iterator, Mapping
-from typing import Any, NamedTuple
-
-import yaml
+from ipaddress import IPv4Network
+from typing import NamedTuple
 
 from adapters.command.arguments import Arguments
-from adapters.command.compose_config import ComposeError, read_config
+from adapters.command.compose.config import ComposeError, Fields, read_config, to_yaml
 from adapters.command.table import COMMANDS
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker.networks import DRIVERS, NAMED_DRIVER
-from core.defaults import DOCKER_NETWORK
+from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK, NETWORK_RANGE
 
 NO_IPAM = "null"
 DEFAULT = "default"
 """The network of the services that name none."""
 FLAGS = ("internal", "attachable")
 BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("false", "no", "n", "off", "none"), False)
-DOCKERS_NETWORKS = ("bridge", "host", "none")
+BRIDGE = ("", "default", "bridge")
+OWN_OPTIONS = "works.weave."
+IGNORED_OPTIONS = re.compile(
+    r"com\.docker\.network\.(bridge\.name=.*|driver\.mtu=.*|enable_ipv6=false"
+    r"|bridge\.(enable_icc=true|enable_ip_masquerade=true|host_binding_ipv4=0\.0\.0\.0))"
+)
+"""The options of a bridge that restrict no access. The driver ignores them."""
+DOCKERS_RANGE = IPv4Network("172.16.0.0/12")
 HEADER = """\
 # Written by 'weave compose-override'. Networks with the same name are one network on all hosts.
-# If the project is running, run 'docker compose down' first, so that its networks are recreated.
+# If the project is running: stop it, remove its networks with 'docker network rm', and use 'up -d --force-recreate'.
 """
-# Any: a part of the input, whose fields are validated where they are used.
-Fields = Mapping[str, Any]
 
 
 class Override(NamedTuple):
@@ -44,6 +49,10 @@ class Override(NamedTuple):
     document: Fields
     notes: list[str]
     """What was not converted, and what the user must do."""
+    bridges: dict[str, str]
+    """Why each of the project's bridge networks that remains one cannot be converted, by its key."""
+    external: dict[str, str]
+    """The names of the external networks that the user creates, by their keys."""
 
 
 def compose_override(args: list[str]) -> int:
@@ -58,8 +67,15 @@ def compose_override(args: list[str]) -> int:
         raise Failure(f"weave compose-override: standard input {error}; {usage}") from None
     for note in override.notes:
         print_stderr(note)
-    print(HEADER + yaml.safe_dump(override.document, sort_keys=False), end="")
+    for key, name in override.external.items():
+        print_stderr(f"network {key} is external; create it on each host: {create_command(name)}")
+    print(HEADER + to_yaml(override.document), end="")
     return 0
+
+
+def create_command(network: str) -> str:
+    """Return the command that creates a network that spans hosts."""
+    return f"docker network create --driver {NAMED_DRIVER} --ipam-driver {NO_IPAM} {shlex.quote(network)}"
 
 
 def override_of(config: object) -> Override:
@@ -79,29 +95,72 @@ def override_of(config: object) -> Override:
             networks.setdefault(key, {})
             if endpoint.get("ipv4_address") or endpoint.get("ipv6_address"):
                 pinned.setdefault(key, []).append(name)
-    converted = {}
+    converted, bridges, external = {}, {}, {}
     for key, network in networks.items():
-        if _is_external(network):
-            notes += _external_notes(key, network, pinned.get(key, []))
+        if name := _external_name(key, network):
+            notes += _external_notes(key, name, pinned.get(key, []))
+            if name not in (*BUILTIN_NETWORKS, DOCKER_NETWORK):
+                external[key] = name
         elif _text(network, "driver") in set(DRIVERS) - {NAMED_DRIVER}:
             notes.append(f"network {key} is not converted: it already spans hosts with the driver {network['driver']}")
         elif obstacles := "; ".join(_obstacles(network, pinned.get(key, []))):
-            remedy = "To convert it, remove that from the Compose file, and run this command again"
-            notes.append(f"network {key} is not converted, and does not use weavenet: {obstacles}. {remedy}.")
+            if _text(network, "driver") in BRIDGE:
+                bridges[key] = obstacles
+            advice = "; keep its services on one host" if key in bridges else ""
+            notes.append(f"network {key} is not converted, and does not use weavenet: {obstacles}{advice}")
         else:
-            converted[key] = _definition(key, network, _text(config, "name"))
-            if network.get("labels") and not config.get("name"):
-                # They may contain environment values.
-                notes.append(f"network {key}: copy its labels into the override, or Compose 1 drops them")
-    return Override({**_version(config), "networks": converted}, notes)
+            # Only Compose 2 prints the project's name.
+            is_merged = bool(_text(config, "name"))
+            converted[key] = _definition(network, is_merged=is_merged)
+            notes += _conversion_notes(key, network, is_merged=is_merged)
+    notes += _trust_notes({name: it for name, it in services.items() if converted.keys() & _networks_of(it)})
+    return Override({**_version(config), "networks": converted}, notes, bridges, external)
 
 
-def _definition(key: str, network: Fields, project: str) -> Fields:
+def _definition(network: Fields, *, is_merged: bool) -> Fields:
     definition: dict[str, object] = {"driver": NAMED_DRIVER, "ipam": {"driver": NO_IPAM}}
-    # Compose 2 also prints the names that it derives. With those, every copy of the project would share its networks.
-    if (name := _text(network, "name")) and name != f"{project}_{key}":
-        definition["name"] = name
+    if not is_merged:
+        options = {key: value for key, value in _options(network).items() if str(key).startswith(OWN_OPTIONS)}
+        repeated = {"name": _text(network, "name"), "driver_opts": options}
+        definition |= {key: value for key, value in repeated.items() if value}
     return definition | {flag: True for flag in FLAGS if _flag(network, flag)}
+
+
+def _conversion_notes(key: str, network: Fields, *, is_merged: bool) -> Iterator[str]:
+    if ignored := [option for option in _options(network) if not option.startswith(OWN_OPTIONS)]:
+        yield f"network {key}: these options concern only bridges, and are ignored: {', '.join(ignored)}"
+    if network.get("labels") and not is_merged:
+        # They may contain environment values.
+        yield f"network {key}: copy its labels into the override, or Compose 1 drops them"
+    if (name := _text(network, "name")) and "$" not in name and not is_merged:
+        yield f"network {key}: the override repeats its name {name}; to keep a variable, use 'config --no-interpolate'"
+
+
+def _trust_notes(services: Mapping[str, Fields]) -> Iterator[str]:
+    places = []
+    for name, service in services.items():
+        settings = {"the command": service.get("command")}
+        for section in (service.get("environment"), service.get("labels")):
+            pairs = (str(item).partition("=")[::2] for item in section) if isinstance(section, list) else ()
+            settings |= section if isinstance(section, dict) else dict(pairs)
+        places += (f"{key} of {name}" for key, value in settings.items() if _has_only_dockers_range(str(value)))
+    if places:
+        yield (
+            f"these settings name only Docker's address range: {', '.join(places)}; if they list trusted clients, add "
+            f"{NETWORK_RANGE} (or your --network-range), from which the other services now connect"
+        )
+
+
+def _has_only_dockers_range(value: str) -> bool:
+    subnets = []
+    for text in re.findall(r"\b(?:\d{1,3}\.){3}\d{1,3}/\d{1,2}\b", value):
+        with contextlib.suppress(ValueError):
+            subnets.append(IPv4Network(text, strict=False))
+    return any(map(DOCKERS_RANGE.overlaps, subnets)) and not any(map(IPv4Network(NETWORK_RANGE).subnet_of, subnets))
+
+
+def _options(network: Fields) -> Fields:
+    return _fields(network.get("driver_opts"), "driver_opts")
 
 
 def _version(config: Fields) -> Fields:
@@ -115,10 +174,11 @@ def _version(config: Fields) -> Fields:
 def _obstacles(network: Fields, pinned: list[str]) -> Iterator[str]:
     """Yield the settings of a network that the driver does not support."""
     driver, ipam = _text(network, "driver"), _fields(network.get("ipam"), "ipam")
-    if driver not in ("", "default", "bridge", NAMED_DRIVER):
+    if driver not in (*BRIDGE, NAMED_DRIVER):
         yield f"it has the driver {driver}"
-    if network.get("driver_opts"):
-        yield "it has driver_opts"
+    options = (f"{key}={value}".lower() for key, value in _options(network).items())
+    if not all(option.startswith(OWN_OPTIONS) or IGNORED_OPTIONS.fullmatch(option) for option in options):
+        yield "it has driver_opts that may restrict access"
     if ipam.get("config"):
         yield "it has a fixed subnet (ipam.config)"
     if _text(ipam, "driver") not in ("", "default", NO_IPAM) or ipam.get("options"):
@@ -133,20 +193,19 @@ def _fixed_addresses(services: list[str]) -> str:
     return f"it has a fixed address (ipv4_address or ipv6_address) for {', '.join(services)}"
 
 
-def _is_external(network: Fields) -> bool:
-    return isinstance(network.get("external"), dict) or _flag(network, "external")
+def _external_name(key: str, network: Fields) -> str:
+    """Return Docker's name for an external network; empty for one of the project."""
+    external, name = network.get("external"), _text(network, "name") or key
+    if isinstance(external, dict):
+        return _text(external, "name") or name
+    return name if _flag(network, "external") else ""
 
 
-def _external_notes(key: str, network: Fields, pinned: list[str]) -> Iterator[str]:
-    external = network["external"]
-    name = _text(external if isinstance(external, dict) else {}, "name") or _text(network, "name") or key
-    if name in DOCKERS_NETWORKS:
+def _external_notes(key: str, name: str, pinned: list[str]) -> Iterator[str]:
+    if name in BUILTIN_NETWORKS:
         yield f"network {key} is not converted: it is Docker's own network {name}"
-    elif name != DOCKER_NETWORK:
-        command = f"docker network create --driver {NAMED_DRIVER} --ipam-driver {NO_IPAM} {shlex.quote(name)}"
-        yield f"network {key} is external; create it on each host: {command}"
-        if pinned:
-            yield f"network {key}: {_fixed_addresses(pinned)}, which the driver {NAMED_DRIVER} refuses"
+    elif pinned and name != DOCKER_NETWORK:
+        yield f"network {key}: {_fixed_addresses(pinned)}, which the driver {NAMED_DRIVER} refuses"
 
 
 def _mode_notes(name: str, service: Fields) -> Iterator[str]:

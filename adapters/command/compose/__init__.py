@@ -1,0 +1,1 @@
+"""`weave compose-up` and `weave compose-override`, which spread a Compose project over hosts."""
