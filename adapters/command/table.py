@@ -232,6 +232,23 @@ _CONTAINERS = {
         "weave detach web",
         traits=Trait.ROOT,
     ),
+    "compose-up": Command(
+        "adapters.command.compose.up:compose_up",
+        "Spread a Compose project over hosts, and start this host's services",
+        ("[--force] [--no-start] [--timeout <seconds>] [<host>[=<service>,...] ...]", "--undo [--force]"),
+        "weave compose-up home=db,redis vps",
+        {
+            "--force": "also move or duplicate services with data, which is never copied",
+            "--no-start": "only write the files",
+            "--timeout <seconds>": "how long to wait for dependencies on other hosts (default 300)",
+            "--undo": "return the project to Docker's own networks",
+        },
+        details=(
+            "Run it in the project's directory on each host. A host without a list runs all other services.\n"
+            "Without hosts, it applies the stored placement; do that after each change to the Compose file.\n"
+            "It needs Compose 2.26 and access to Docker, but not root."
+        ),
+    ),
     "compose-override": Command(
         "adapters.command.compose.override:compose_override",
         "Print a Compose override file whose networks span hosts",

@@ -6,8 +6,17 @@ import errno
 import os
 from collections.abc import Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 PRIVATE = 0o600
+
+
+class Access(NamedTuple):
+    """The owner, group and mode of a file."""
+
+    uid: int
+    gid: int
+    mode: int
 
 
 def atomic_write(file: Path, data: bytes, mode: int = PRIVATE) -> None:
@@ -15,15 +24,18 @@ def atomic_write(file: Path, data: bytes, mode: int = PRIVATE) -> None:
     atomic_update({file: data}, mode)
 
 
-def atomic_update(contents: Mapping[Path, bytes | None], mode: int = PRIVATE) -> None:
+def atomic_update(
+    contents: Mapping[Path, bytes | None], mode: int = PRIVATE, access: Mapping[Path, Access] | None = None
+) -> None:
     """Replace several files, in order, and then delete those whose content is None. Raises: OSError.
 
-    All new contents are on disk before the first file is replaced, so a full disk changes nothing.
+    All new contents are on disk before the first file is replaced, so a full disk changes nothing. `access`
+    overrides `mode` and the owner for some files.
     """
     written = {file: data for file, data in contents.items() if data is not None}
     try:
         for file, data in written.items():
-            _write(temporary_name(file), data, mode)
+            _write(temporary_name(file), data, mode, (access or {}).get(file))
         for file in written:
             temporary_name(file).replace(file)
     finally:
@@ -54,9 +66,12 @@ def sync_directory(directory: Path) -> None:
         os.close(fd)
 
 
-def _write(file: Path, data: bytes, mode: int) -> None:
+def _write(file: Path, data: bytes, mode: int, access: Access | None) -> None:
+    mode = mode if access is None else access.mode
     file.unlink(missing_ok=True)
     with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as opened:
+        if access is not None:
+            os.fchown(opened.fileno(), access.uid, access.gid)
         os.fchmod(opened.fileno(), mode)
         opened.write(data)
         opened.flush()

@@ -137,7 +137,7 @@ def _conversion_notes(key: str, network: Fields, *, is_merged: bool) -> Iterator
 
 
 def _trust_notes(services: Mapping[str, Fields]) -> Iterator[str]:
-    places = []
+    places = list[str]()
     for name, service in services.items():
         settings = {"the command": service.get("command")}
         for section in (service.get("environment"), service.get("labels")):

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.common import control_socket
+from adapters.command.compose import host_directory
 from adapters.command.launch import container, daemon, running_agent, systemd
 from adapters.command.launch.plan import split_defaults, unused_password_warning
 from adapters.shared import agent_process, etc_default_weave, systemd_unit
@@ -24,6 +25,7 @@ from adapters.shared.last_launch import last_settings
 from adapters.shared.launch.arguments import NO_RESTART
 from adapters.shared.launch.gather import decide_or_fail
 from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
+from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import stretched
 from adapters.shared.saved_config import Launch
@@ -79,7 +81,10 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
         print(_next_steps(before.others, VERSION), end="")
         return 0
     # This also checks that the installed version accepts the options.
-    data = last_settings().data
+    settings = last_settings()
+    data = settings.data
+    if (plugin := settings.of(PluginOptions)) is not None:
+        host_directory.prepare(plugin.docker)
     saved = running_agent.current_config(runtime, data, pid)
     key, is_verified = key_of_successor(secret, Stored(data, saved), before, pid)
     running_agent.save(data, saved)

@@ -51,7 +51,7 @@ def test_every_subcommand_is_offered_with_its_description() -> None:
         ("launch |--nick", "--nickname"),
         ("launch |--net", "--network-range"),
         ("launch |--nets", ""),
-        ("help |comp", "compose-override completion"),
+        ("help |comp", "compose-up compose-override completion"),
         ("stop|", ""),
         ("nonsense|", ""),
     ],

@@ -1,0 +1,139 @@
+"""Runs Compose and Docker for `weave compose-up`, in the current directory. Every error is a `Failure`."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+import os
+import re
+import subprocess
+from collections.abc import Collection, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from adapters.command.compose.config import ComposeError, Fields, read_config
+from adapters.command.compose.project import Project
+from adapters.command.docker_queries import TIMEOUT_S, send_request
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.client import DockerError, Missing
+from adapters.shared.docker.container import DockerContainer, parse_container
+from core.defaults import COMPOSE_PROJECT
+
+OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
+GUARD_VARIABLE = "WEAVE_GUARD"
+"""Only this command sets it, so a file that requires it makes every other run of Compose fail."""
+
+
+class Compose:
+    """The installed Compose."""
+
+    def __init__(self) -> None:
+        found = "it is not installed"
+        for self._program in (("docker", "compose"), ("docker-compose",)):
+            with contextlib.suppress(Failure):
+                text = run(*self._program, "version", "--short").strip()
+                # Some builds of current versions print `dev`.
+                version = tuple(map(int, re.findall(r"(?:^v?|\.)(\d+)\b", text)[:3])) or WITH_ENDPOINT_OPTIONS
+                self.has_endpoint_options = version >= WITH_ENDPOINT_OPTIONS
+                if version >= OLDEST:
+                    return
+                found = f"this host has {text}"
+        raise Failure(
+            f"Compose 2.26 or later is required, but {found}: install docker-compose-plugin from Docker's repository "
+            "(https://docs.docker.com/compose/install/linux/), or see 'weave help compose-override'"
+        )
+
+    def __call__(self, files: Sequence[str], *args: str, is_shown: bool = True, stdin: str = "") -> str:
+        """Run a command on these files. Unlike `-f`, the variable does not change which `.env` Compose reads."""
+        env = {"COMPOSE_FILE": "\n".join(files), "COMPOSE_PATH_SEPARATOR": "\n"} if files else {}
+        return run(*self._program, *args, is_shown=is_shown, stdin=stdin, **env, **{GUARD_VARIABLE: "1"})
+
+    def config(self, files: Sequence[str], *options: str, stdin: str = "") -> Fields:
+        """Return the project that these files describe."""
+        text = self(files, *options, "config", "--format=json", is_shown=False, stdin=stdin)
+        try:
+            return dict(read_config(io.BytesIO(text.encode())))
+        except (ComposeError, TypeError, ValueError) as error:
+            raise Failure(f"the output of 'docker compose config' is unusable: {error}") from None
+
+    def variables(self, *names: str) -> list[str]:
+        """Return the values of variables, as Compose reads them from the environment and `.env`."""
+        service = {"image": "none", "labels": {name: f"${{{name}-}}" for name in names}}
+        config = self.config((), "--file=-", stdin=json.dumps({"name": "variables", "services": {"all": service}}))
+        return [config["services"]["all"]["labels"][name].replace("$$", "$") for name in names]
+
+    def hashes(self, files: Sequence[str], services: Collection[str]) -> list[str]:
+        """Return the values that the label `config-hash` may have on the containers of unchanged services."""
+        args = ("config", f"--hash={','.join(services)}", *services)
+        # Some versions omit `env_file` from the hash that they print, unless it is already resolved.
+        resolved = self(files, "config", *services, is_shown=False)
+        outputs = (self(files, *args, is_shown=False), self((), "--file=-", *args, is_shown=False, stdin=resolved))
+        return [word for output in outputs for word in output.split()[1::2]]
+
+
+class Daemon:
+    """The Docker daemon that Compose uses."""
+
+    def __init__(self) -> None:
+        context = ("docker", "context", "inspect", "--format={{.Endpoints.docker.Host}}")
+        self.address = os.environ.get("DOCKER_HOST") or run(*context).strip()
+        # `send_request` refuses a TCP address of another host.
+        if not self.address.startswith(("unix://", "tcp://")):
+            raise Failure(
+                f"Docker at {self.address} is remote, and this command acts only on its own host: run it there, or "
+                "unset DOCKER_HOST and run 'docker context use default'"
+            )
+
+    def get(self, path: str) -> Any:  # arbitrary JSON
+        """Return the response to a query; None if its object does not exist."""
+        try:
+            return send_request(self.address, "GET", quote(path, safe="/?=:@"), limit_s=TIMEOUT_S)
+        except Missing:
+            return None
+        except DockerError as error:
+            raise Failure(str(error)) from error
+
+    def networks(self) -> dict[str, Fields]:
+        """Return all networks by name."""
+        return {network["Name"]: network for network in self.get("/networks")}
+
+    def containers(self, project: str, networks: Collection[str] = ()) -> list[DockerContainer]:
+        """Return the containers of a project, and all others on these networks, including stopped ones."""
+        inspected = (
+            self.get(f"/containers/{item['Id']}/json")
+            for item in self.get("/containers/json?all=1")
+            if (item["Labels"] or {}).get(COMPOSE_PROJECT) == project
+            or any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
+        )
+        return [parse_container(item) for item in inspected if item]
+
+    def images(self, project: Project) -> dict[str, Fields]:
+        """Return the image of each service whose image is on this host."""
+        images = {name: self.get(f"/images/{project.image(name)}/json") for name in project.services}
+        return {name: image for name, image in images.items() if image}
+
+    def trial_network(self, *options: str) -> Fields:
+        """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
+        name = "weave-compose-trial"
+        if name in self.networks():
+            run("docker", "network", "rm", name)
+        run("docker", "network", "create", *options, name)
+        try:
+            return self.networks()[name]
+        finally:
+            run("docker", "network", "rm", name)
+
+
+def run(*command: str, is_shown: bool = False, stdin: str = "", **env: str) -> str:
+    """Run a program, and return its output unless that is shown."""
+    try:
+        result = subprocess.run(
+            command, input=stdin, capture_output=not is_shown, env=os.environ | env, encoding="utf-8", errors="replace"
+        )
+    except OSError as error:
+        raise Failure(f"cannot run {command[0]}: {error.strerror}") from error
+    if result.returncode:
+        advice = "fix the error above, and repeat this command"
+        raise Failure(f"'{' '.join(command)}' failed: {advice if is_shown else result.stderr.strip()}")
+    return result.stdout or ""
