@@ -366,3 +366,13 @@ def test_address_limit_per_interface_applies_across_attach_requests() -> None:
     assert refusal.why == "too many addresses: 80 (limit 64 per interface)"
     host.attach(*first, number=3)
     assert isinstance(host.answers[-1].reply, Ok), "addresses that are already attached do not count twice"
+
+
+def test_detach_keeps_an_address_that_another_interface_of_the_container_has() -> None:
+    host = Host()
+    host.attach()
+    host.process(host.book.happens(AttachRequested(RequestId(3), "c1", "eth1", NETNS, (), multicast_route=False)))
+    host.settle()
+    host.detach()
+    assert replies(host) == ["10.32.0.1/24"] * 3
+    assert (host.record, host.held()) == (None, ["10.32.0.1/24"])

@@ -7,6 +7,7 @@ import pytest
 from core.dns.records import EXPORTED
 from core.events import (
     ContainerGone,
+    SetNames,
 )
 from core.kernel.nat_objects import Listener
 from tests.unit.core.services.service_host import Host, export
@@ -54,3 +55,13 @@ def test_service_beyond_the_health_check_endpoint_limit_reports_a_problem(monkey
         "",
         "this host has more endpoints than it can health-check (limit 1024)",
     ]
+
+
+def test_service_is_not_kept_alive_by_its_own_name() -> None:
+    host = Host()
+    web = host.attach("c1", name="web")
+    host.healthy[f"{web}:80"] = (web,)
+    host.run_command(export("web", "80"))
+    assert host.endpoints() == [("web", 80)]
+    host.run_command(SetNames("c1", ("retired",)))
+    assert (host.listeners(), host.endpoints(), host.names(EXPORTED)) == ((), [], [])

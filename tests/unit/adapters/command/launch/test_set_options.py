@@ -1,4 +1,4 @@
-"""Tests `weave set` on a host whose agent is stopped. `tests/kernel/agents/test_set_options.py` has running agents."""
+"""Tests `weave set` without a real agent. `tests/kernel/agents/test_set_options.py` has running agents."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.launch.set_options import set_options
+from adapters.command.launch import daemon, systemd
+from adapters.command.launch.set_options import _start_or_restore, set_options
 from adapters.shared import saved_config
 from adapters.shared.command_line import Failure
+from adapters.shared.launch.inputs import Stored
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from tests.unit.adapters.command.fake_servers import FakeHost
@@ -67,3 +69,20 @@ def test_network_range_is_saved_where_an_earlier_version_ignores_it(host: FakeHo
     assert launch is not None
     assert launch_arguments(launch.words).value("--network-range") == "172.30.0.0/16"
     assert "--network-range" not in str(json.loads((host.data / saved_config.CONFIG).read_text())["launch"]["words"])
+
+
+def test_previous_options_return_if_the_new_agent_fails(host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    before, started = saved_config.load(host.data), []
+
+    def launch(_runtime: Path, words: list[str], key: bytes, **_: object) -> None:
+        started.append((launch_arguments(words).value("--mtu"), key))
+        if len(started) == 1:
+            raise Failure("the MTU is too large")
+
+    monkeypatch.setattr(daemon, "launch", launch)
+    monkeypatch.setattr(systemd, "runs", lambda _pid: False)
+    new = before.launch._replace(words=["--mtu=9000"])
+    with pytest.raises(Failure, match="too large\nIt is running with the previous options"):
+        _start_or_restore(host.runtime, 1, KEY, Stored(host.data, before), new)
+    assert started == [("9000", KEY), ("1300", KEY)]
+    assert saved_config.load(host.data) == before

@@ -100,3 +100,33 @@ def test_before_the_api_responds_the_other_containers_are_read_from_their_files_
         assert await host.reported() == []
 
     run(test)
+
+
+class HostWithNetwork(Host):
+    """A daemon with a stopped container on the network `backend`."""
+
+    driver = "bridge"
+
+    async def container(self, name: str) -> DockerContainer:
+        return parse_container({"Id": ID, "Name": "/web", "NetworkSettings": {"Networks": {"backend": {}}}})
+
+    async def network(self, name: str) -> dict[str, str]:
+        return {"Name": name, "Driver": self.driver}
+
+    async def is_new_container_on_named_network(self) -> bool:
+        self.watcher.on_event(DockerEvent("container", "create", ID, {}))
+        await self.watcher.settle()
+        (endpoint,) = self.reports.pop().container.endpoints
+        return endpoint.is_named
+
+
+def test_recreated_network_has_its_new_driver() -> None:
+    async def test() -> None:
+        host = HostWithNetwork()
+        assert not await host.is_new_container_on_named_network()
+        await host.after("destroy", "network")
+        host.driver = "weavenet"
+        await host.after("create", "network")
+        assert await host.is_new_container_on_named_network()
+
+    run(test)
