@@ -331,12 +331,6 @@ def launch_arguments(words: Iterable[str]) -> LaunchArguments:
     return LaunchArguments.parse(words, (*value_options(), *(f"--{name}" for name in REFUSED_VALUES)))
 
 
-def split_peers(args: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Split valid launch arguments into the options, with their values, and the peers."""
-    arguments = launch_arguments(args)
-    return [word for option in arguments.options for word in option.words], arguments.peers
-
-
 def _ranges(parsed: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:
     text = DEFAULT_RANGE if parsed.ipalloc_range is None else parsed.ipalloc_range
     if not text:
