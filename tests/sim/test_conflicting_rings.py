@@ -7,7 +7,7 @@ import pytest
 from sim.generate import draw
 from sim.run import play
 
-SEEDS = range(6)
+SEEDS = range(12)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
