@@ -26,12 +26,13 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared.peer_name import JOURNAL_FILE
+from bench.size import IS_SMALLEST, sized
 from bench.start_up import memory_mb
 
 CYCLES, FIRST_CYCLES = 20_000, 1_000
 TIMED_CYCLES = 250
 """Each time is the median of this many final cycles."""
-REST_S = 35
+REST_S = sized(35, smallest=1)
 """Longer than addresses are reserved for exited containers, and than their announcements are repeated."""
 GROWTH_MAX = 1.2
 HISTORY = "history, kB"
@@ -120,7 +121,8 @@ def main(arguments: list[str]) -> int:
     print(f"{'after cycles':20}{first:12}{cycles:12}")
     for name, before in start.items():
         print(f"{name:20}{before:12.1f}{end[name]:12.1f}{end[name] / before - 1:+10.0%}")
-    return int(any(end[name] > GROWTH_MAX * before for name, before in start.items() if name != HISTORY))
+    has_grown = any(end[name] > GROWTH_MAX * before for name, before in start.items() if name != HISTORY)
+    return int(has_grown and not IS_SMALLEST)
 
 
 if __name__ == "__main__":

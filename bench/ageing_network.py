@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
+from bench.size import sized
 from core.protocol.messages import Message
 from core.protocol.wire import encode
 from sim.action import Action, HostIndex
@@ -25,14 +26,14 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario, Step
 from sim.world.tcp_connections import End
 
-HOSTS, LIVE = 5_000, 20
+HOSTS, LIVE = sized((5_000, 20), smallest=(2, 5))
 PERMANENT = (HostIndex(0), HostIndex(1))
 MACHINES = tuple(map(HostIndex, range(len(PERMANENT), LIVE)))
 EPHEMERAL_MS, PURGE_MS = 120_000, 60_000
 WAVE_MS, JOIN_EVERY_MS, LIFE_MS = 240_000, 4_000, (3_000, 9_000)
 PARTITIONED, PARTITION_MS = 0.3, (10_000, 200_000)
 """The share of waves in which the network is partitioned, and for how long."""
-REST_MS = 2 * 86_400_000
+REST_MS = sized(2 * 86_400_000, smallest=600_000)
 GROWTH_MS = 300_000
 BYTES_PER_PURGED_HOST = 32
 

@@ -24,11 +24,12 @@ from pathlib import Path
 from adapters.agent.runtimes.cni.install import BINARY_DIRECTORY, PLUGIN
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from bench.size import sized
 from core.attach.gratuitous_arp import BACKOFF_MS
 
 REFERENCE = Path("/usr/lib/cni/bridge")
-ROUNDS = 25
-CROWD = 100
+ROUNDS = sized(25, smallest=1)
+CROWD = sized(100, smallest=2)
 """Number of containers that are added before the second measurement."""
 SETTLE_S = BACKOFF_MS[-1] / 1000 + 2
 """Long enough for the repeated announcements of the new containers' addresses to finish."""

@@ -17,16 +17,20 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from bench.size import sized
 from bench.switched_hosts import SwitchedHosts, Usage, shortage, switched_hosts
 
 Results = dict[str, float]
-SIZES = {10: ("idle", "join"), 40: ("idle", "stall", "join"), 100: ("idle", "stall", "join")}
+SIZES = sized(
+    {10: ("idle", "join"), 40: ("idle", "stall", "join"), 100: ("idle", "stall", "join")},
+    smallest={3: ("idle", "stall", "join")},
+)
 """The network sizes that `make bench` measures, and their phases."""
-SETTLE_S, IDLE_S = 40.0, 20.0
-STALL_S = 45.0
-RECOVERY_S = 30.0
+SETTLE_S, IDLE_S = sized((40.0, 20.0), smallest=(1.0, 2.0))
+STALL_S = sized(45.0, smallest=2.0)
+RECOVERY_S = sized(30.0, smallest=1.0)
 """Recovery CPU time is counted until this long after the hosts have reconverged."""
-JOINS, JOIN_S = 2, 10.0
+JOINS, JOIN_S = sized((2, 10.0), smallest=(1, 1.0))
 """The number of hosts that join one after the other, and how long each of them is observed."""
 ROWS = (
     ("form_s", "until the hosts are one network", "s"),

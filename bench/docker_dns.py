@@ -25,11 +25,12 @@ from adapters.dns_server.wire import A, name_bytes
 from adapters.shared.docker.client import JSON, checked
 from adapters.shared.http_client import exchange
 from bench.peers import IMAGE, PRIVATE_DIRECTORIES, busybox_image, wait_for
+from bench.size import sized
 from core.defaults import DNS_PORT, DOCKER_DNS_SERVER
 from datapath.netns import run_in
 
 WEAVE = str(Path(sys.executable).with_name("weave"))
-STARTS, QUERIES = 30, 2_000
+STARTS, QUERIES = sized((30, 2_000), smallest=(2, 20))
 START_RATIO_TARGET = 1.1
 TIMEOUT_S = 120.0
 REMOTE = "elsewhere"

@@ -19,10 +19,11 @@ from pathlib import Path
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from bench.size import sized
 
-HOSTS, SECONDS = 5, 20.0
+HOSTS, SECONDS = sized((5, 20.0), smallest=(2, 2.0))
 CONNECTED_MAX_S = 180.0
-QUIET_S = 45.0
+QUIET_S = sized(45.0, smallest=1.0)
 """Delay after the last connection is established, because new connections are probed more often."""
 
 

@@ -4,6 +4,8 @@
     python -m bench.large_network SIZE nats       a third of the hosts are behind NATs
     python -m bench.large_network SIZE upgrade    a rolling upgrade from version 0.3.0
 
+The first variant needs a sparse mesh, and therefore more than 32 hosts.
+
 SIZE is the number of hosts. Every variant first measures startup, idle traffic and the propagation of one update. The
 simulation (`sim.large_network`) is deterministic, so only its own CPU time and memory vary between machines.
 """

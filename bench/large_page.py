@@ -18,12 +18,13 @@ from pathlib import Path
 
 from bench.figures import cpu_seconds
 from bench.page import FRAME_COUNT, FRAMES
+from bench.size import sized
 from tests.support.browser import Browser
 
 ROOT = Path(__file__).parents[1]
 SERVER = ROOT / "tests" / "unit" / "adapters" / "agent" / "web_ui" / "sample_network.py"
 HOSTS, CONTAINERS = 200, 5_000
-LARGEST = (1_000, 30_000)
+LARGEST = sized((1_000, 30_000), smallest=(HOSTS, CONTAINERS))
 """The numbers of hosts and containers for measuring the startup time, which includes the browser's."""
 CLOSER = "for (let step = 0; step < 3; step += 1) document.getElementById('closer').click()"
 PICTURES = (("picture", 3, 8, (1280, 760)), ("picture-crowd", HOSTS, CONTAINERS, (1440, 900)))

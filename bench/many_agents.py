@@ -115,7 +115,10 @@ def main(count: int, weave: str = "weave") -> None:
             )
             print_idle_cost(lab, hosts)
             print_arp_cost(lab, addresses)
-        far = next(host for host in addresses if host not in ("h1", last, *neighbours(lab, last)))
+        far = next((host for host in addresses if host not in ("h1", last, *neighbours(lab, last))), None)
+        if far is None:
+            print("the hosts with containers are already neighbours, so no direct path is opened")
+            return
 
         def open_path() -> str:
             took_s = seconds_until(lambda: far in neighbours(lab, last))

@@ -16,11 +16,12 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.size import sized
 from bench.switched_hosts import SwitchedHosts, seconds_until, switched_hosts
 from datapath.netns import run_in
 
-SIZES = (3, 10)
-ROUNDS = 5
+SIZES = sized((3, 10), smallest=(3,))
+ROUNDS = sized(5, smallest=1)
 GROUP = ("239.255.7.7", 5402)
 DATAGRAMS, DATAGRAM_BYTES, BURST, PAUSE_S = 10_000, 1_200, 10, 0.001
 SO_RCVBUFFORCE, BUFFER_BYTES = 33, 64 << 20

@@ -16,10 +16,11 @@ from bench.docker_dns import WEAVE, Host, docker_host
 from bench.figures import tcp_figures
 from bench.networks import Network, sh
 from bench.peers import IMAGE
+from bench.size import sized
 
 ADDRESSES = ("198.18.9.1", "198.18.9.2")
-STARTS, STREAMS = 30, 5
-FEW, MANY = 10, 100
+STARTS, STREAMS = sized((30, 5), smallest=(1, 1))
+FEW, MANY = sized((10, 100), smallest=(2, 3))
 NAMED, FLAT = "network0", "weave"
 
 

@@ -31,13 +31,14 @@ from adapters.shared.dns.control import send_sockets
 from adapters.shared.dns.sockets import open_sockets, socket_names
 from adapters.shared.options.dns import ServerOptions
 from bench.figures import cpu_seconds, resident_mb
+from bench.size import sized
 from core.dns.answer_types import HostAnswer, NameAnswers
 from core.effects import ServeNames
 from core.types import address_of
 
 NAMES = 10_000
 CHANGES_PER_S = 100
-SECONDS = 10
+SECONDS = sized(10, smallest=2)
 CLIENTS = 20
 PROBES = 1_000
 RATE_TARGET = 30_000

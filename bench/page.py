@@ -39,6 +39,7 @@ from adapters.shared.clock import now
 from adapters.shared.options.settings import parse
 from bench.crowd import BORN, PEERS, Crowd
 from bench.figures import cpu_seconds
+from bench.size import sized
 from core.config import Recovered
 from core.effects import Persist
 from core.events import Started
@@ -51,7 +52,7 @@ from tests.support.browser import Browser
 
 T = TypeVar("T")
 CHANGE_S = 1.0
-SPAN_S = 10.0
+SPAN_S = sized(10.0, smallest=1.0)
 START_TIMEOUT_S = 30.0
 FRAME_COUNT = 120
 FRAMES = """

@@ -19,6 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from bench.networks import MTU, PREFIX, Network, compile_c, sh
+from bench.size import sized
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
@@ -43,7 +44,7 @@ from datapath.driver import KernelDriver
 from datapath.netns import setns
 
 PORT = 6784
-ROUNDS = 11
+ROUNDS = sized(11, smallest=1)
 COUNTS = {"udp": 40_000, "pingpong": 20_000, "tcp": 400}
 """The amount of each kind of traffic: datagrams, round trips and MiB."""
 VARIANTS = {"one": (1, 3), "many": (1_000, 5_000)}

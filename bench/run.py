@@ -47,15 +47,16 @@ from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
 from bench.peers import peers
 from bench.policies import policies_figures
+from bench.size import IS_SMALLEST, sized
 from bench.small_host import small_host_figures
 from bench.table import agent_lines, networks_table
 
-ROUNDS = 5
-UNCOALESCED_ROUNDS = 3
-COST_ROUNDS = 11
+ROUNDS = sized(5, smallest=1)
+UNCOALESCED_ROUNDS = sized(3, smallest=1)
+COST_ROUNDS = sized(11, smallest=1)
 RESULTS = Path(__file__).parent / "results"
-ATTACHES = 15
-IDLE_S = 10.0
+ATTACHES = sized(15, smallest=1)
+IDLE_S = sized(10.0, smallest=1.0)
 
 
 def main() -> int:
@@ -102,6 +103,8 @@ def main() -> int:
     control_plane = control_plane_results(SIZES)
     result = {"machine": machine(), "figures": figures.values, "agent": agent, "control_plane": control_plane}
     print(f"\n{agent_lines(agent)}\n\n{control_plane_table(control_plane)}")
+    if IS_SMALLEST:
+        return 0
     RESULTS.mkdir(exist_ok=True)
     file = RESULTS / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
     file.write_text(json.dumps(result, indent=2))

@@ -18,12 +18,13 @@ from pathlib import Path
 from bench.docker_dns import WEAVE, Host, docker_host
 from bench.networks import sh
 from bench.peers import UNDER
+from bench.size import sized
 from bench.start_up import memory_mb
 
-CONTAINERS = 20
+CONTAINERS = sized(20, smallest=1)
 PAUSE_S = 1.0
 """After each start and each exit. Faster changes would share transactions."""
-QUIET_S = 15.0
+QUIET_S = sized(15.0, smallest=1.0)
 MAPS_SHOWN = 6
 MEMORY_TARGET_MIB, WRITTEN_TARGET_KB = 140, 100
 

@@ -22,9 +22,10 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from bench.idle import processor_ns
+from bench.size import sized
 
 ROUNDS = 7
-QUIET_S, IDLE_S = 20.0, 20.0
+QUIET_S, IDLE_S = sized((20.0, 20.0), smallest=(1.0, 1.0))
 LAB = """
 [lab]
 name = "startup{pid}"

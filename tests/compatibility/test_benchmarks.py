@@ -1,0 +1,58 @@
+"""Every benchmark still runs, at its smallest size, and prints figures. The figures themselves are not judged."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from bench.size import SMALLEST_VARIABLE
+from tests.support import debian_root, guest
+from tests.support.timeouts import EMULATION_TIMEOUT_S
+
+ROOT = Path(__file__).parents[2]
+PROGRAMS = sorted(path.stem for path in ROOT.glob("bench/*.py") if '"__main__"' in path.read_text("utf-8"))
+IN_SUITE = re.findall(r"^from bench\.(\w+) import", (ROOT / "bench/run.py").read_text("utf-8"), re.MULTILINE)
+"""These run as parts of `bench.run`."""
+IN_GUEST = "instruction_counts"
+SIMULATED = ("ageing_network", "large_network")
+ARGUMENTS = {
+    "ageing_agents": ("8",),
+    "by_ipv6": ("1",),
+    "large_network": ("33", "6 nats", "6 upgrade"),
+    "many_agents": ("3",),
+    "many_containers": ("20 40",),
+    "start_up": ("1",),
+}
+"""The runs of the benchmarks that take their size from the command line."""
+RUNS = [(name, args) for name in PROGRAMS if name not in (*IN_SUITE, IN_GUEST) for args in ARGUMENTS.get(name, ("",))]
+
+
+def output_of(module: str, *args: str) -> str:
+    result = subprocess.run(
+        (sys.executable, "-m", module, *args),
+        cwd=ROOT,
+        env={**os.environ, SMALLEST_VARIABLE: "1"},
+        capture_output=True,
+        text=True,
+        timeout=EMULATION_TIMEOUT_S,
+    )
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+@pytest.mark.parametrize(("name", "args"), RUNS)
+def test_benchmark_prints_figures(name: str, args: str) -> None:
+    if os.geteuid() and name not in SIMULATED:
+        pytest.skip("agents and namespaces need root")
+    assert re.search(r"\d", output_of(f"bench.{name}", *args.split()))
+
+
+def test_instructions_are_counted_in_a_guest() -> None:
+    if reason := debian_root.why_none() or ("" if guest.has_qemu() else "qemu-system-x86 is not installed"):
+        pytest.skip(reason)
+    assert re.search(r"weavenet, ESP +\d", output_of("tests.machines.encryption_benchmark", "debian12"))
