@@ -5,7 +5,8 @@ PY := $(VENV)/bin/python
 # Tests start hundreds of processes, and each starts a third faster from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak chaos lint coverage
+.PHONY: test test-system test-compatibility test-machines test-migration test-full-node test-passwords test-release
+.PHONY: soak chaos lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
 .PHONY: setup constraints demo play kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
@@ -44,11 +45,12 @@ $(PY) -m pytest --target=$@ -rfE --junitxml=$(RESULTS)/$@/tests.xml $(1); \
 	status=$$?; $(PY) -m tests.summary $(RESULTS)/$@ && exit $$status
 endef
 
-# $(call run-part,PYTEST OPTIONS,COMMAND PREFIX): run a part of `test-system`, then run its failed tests once more.
+# $(call run-part,PYTEST OPTIONS,COMMAND PREFIX): run a part of TARGET, then run its failed tests once more.
 # Exit status 1 means that tests failed. Any other error, such as a failed import, is not retried.
-run-part = $(part-pytest) --junitxml=$(RESULTS)/test-system/$@.xml --cache-clear || { [ $$? = 1 ] && \
-	$(part-pytest) --junitxml=$(RESULTS)/test-system/$@.retry.xml --last-failed; }
-part-pytest = $(2) $(PY) -m pytest --target=test-system -rfE -o cache_dir=.pytest_cache/$@ $(1)
+TARGET := test-system
+run-part = $(part-pytest) --junitxml=$(RESULTS)/$(TARGET)/$@.xml --cache-clear || { [ $$? = 1 ] && \
+	$(part-pytest) --junitxml=$(RESULTS)/$(TARGET)/$@.retry.xml --last-failed; }
+part-pytest = $(2) $(PY) -m pytest --target=$(TARGET) -rfE -o cache_dir=.pytest_cache/$@ $(1)
 
 # The check before each commit. tests/targets.py assigns the tests to this and the following targets.
 test: lint
@@ -61,10 +63,13 @@ coverage: $(READY_QUICK)
 	@$(PY) -m coverage html
 	@$(PY) -m coverage report --format=total | sed 's/.*/coverage: &% of lines and branches/'
 
-# All other tests of CI, in three parallel parts. Tests of kernels and daemons mostly wait; the rest yield the CPU to them.
-test-system: $(VENV)/.ready-test
+# `test-system` has all other tests of CI, and `test-compatibility` the nightly ones. Each runs in three parallel parts.
+# Tests of kernels and daemons mostly wait; the rest yield the CPU to them.
+test-compatibility: $(VENV)/.ready-machines
+test-system test-compatibility: $(VENV)/.ready-test
 	@rm -rf $(RESULTS)/$@
-	@$(MAKE) --no-print-directory --jobs=3 --keep-going system-kernel-then-kubernetes system-daemons system-compute; \
+	@$(MAKE) --no-print-directory --jobs=3 --keep-going TARGET=$@ \
+		system-kernel-then-kubernetes system-daemons system-compute; \
 		status=$$?; $(PY) -m tests.summary $(RESULTS)/$@ && exit $$status
 
 # The kernel tests finish first, which leaves time for the cluster. Its programs are downloaded meanwhile.
@@ -144,9 +149,10 @@ kubernetes: $(VENV)/.ready-test
 bench: $(VENV)/.ready-test
 	$(PY) -m bench.run
 
-# Mutation testing: plant bugs in copies of the code, and check that the simulator finds each. Takes over an hour of CPU.
-mutants: setup
-	$(PY) -m tests.mutants --jobs $(shell nproc)
+# Mutation testing: inject known bugs, and check that the stored scenario or the named test detects each.
+# ONLY names some mutants. SEARCH is the number of seeds in which to look for a scenario where none detects its mutant.
+mutants: $(READY_QUICK)
+	$(PY) -m tests.mutants --jobs=$(shell nproc) $(addprefix --only=,$(ONLY)) $(addprefix --search=,$(SEARCH))
 
 # Recompile the eBPF programs. The object file is in the repository, so installing needs no compiler.
 bpf: setup

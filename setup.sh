@@ -6,7 +6,7 @@
 #   build      the default: for the demo, the manual, and building packages and images
 #   test       build, and what `make test` and `make test-system` need
 #   release    build, and the emulator that checks the image of the other architecture
-#   machines   release, and what `make test-machines` needs
+#   machines   release, and the emulators for `make test-machines` and `make test-compatibility`
 #
 # Without root it lists the missing Debian packages and continues; tests that need them are skipped.
 set -eu

@@ -4,7 +4,10 @@ Entries are prefixes of node IDs: a directory, a file, or `file::test`. The long
 test has exactly one target, and a new file gets that of its directory. Each run reports its slowest files.
 
 `make test` must finish within 8 minutes on two cores, never retries, and has only the packages of `setup.sh quick`.
+`make test-system` has the main paths, and aims at 30 minutes. `make test-compatibility` runs nightly and for releases.
 """
+
+from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0
 
 TARGETS = {
     "test": (
@@ -13,9 +16,8 @@ TARGETS = {
         "tests/unit/",
         "tests/docs/test_links.py",
         "tests/docs/test_marks.py",
-        # The simulator: a sample of every profile, and the stored scenarios.
-        "tests/sim/test_profiles.py",
-        "tests/sim/test_scenarios.py",
+        # Scripted simulations, the stored scenarios, and a sample of every profile.
+        "tests/sim/",
         # The main paths in a real kernel, with real agents, and with Docker.
         "tests/kernel/bpf/test_forwarding.py",
         "tests/kernel/checks/test_kernel_features.py",
@@ -38,10 +40,72 @@ TARGETS = {
         "tests/unit/adapters/shared/docker/test_shim.py::test_committed_shim_is_reproducible_from_its_source",
         "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_committed_library_is_reproducible_from_its_source",
         "tests/unit/test_sanitizers.py",
+        # Laws and simulations that take more than some seconds, and the simulator's own tools.
+        "tests/laws/test_any_facts_laws.py",
+        "tests/laws/test_recording_laws.py",
+        "tests/sim/test_cost_of_joins.py",
+        "tests/sim/test_crash_points.py",
+        "tests/sim/test_determinism.py",
+        "tests/sim/test_ephemeral_hosts.py",
+        "tests/sim/test_message_text.py",
+        "tests/sim/test_mobility.py",
+        "tests/sim/test_password_change.py",
+        "tests/sim/test_purge.py",
+        "tests/sim/test_rare.py",
+        "tests/sim/test_recordings.py",
+        "tests/sim/test_regressions.py",
+        "tests/sim/test_replay.py",
+        "tests/sim/test_shared_subnets.py",
+        "tests/sim/test_takeover_votes.py",
+        "tests/unit/sim/explore/",
+        "tests/unit/sim/report/",
+        "tests/unit/sim/test_cli.py",
+    ),
+    "test-compatibility": (
+        # Other kernels, distributions and libraries, and the benchmarks.
+        "tests/compatibility/",
+        "tests/kernel/bpf/test_network_policy_ipvs.py",
+        "tests/kernel/devices/test_neighbour_table.py",
+        "tests/kernel/ipsec/test_esp_offload.py",
+        "tests/packaging/test_debian_package.py::test_containers_survive_a_purge",
+        # Releases before the previous one.
+        "tests/docker/test_saved_config.py::test_upgrade_from_0_6_0",
+        "tests/docker/test_saved_config.py::test_upgrade_of_a_0_6_0",
+        "tests/kernel/agents/test_lock.py::test_a_host_of_an_earlier_release",
+        # Migration from Weave Net, which needs a second Kubernetes cluster.
+        "tests/docker/test_import.py",
+        "tests/docker/test_live_import.py",
+        "tests/docker/test_package_beside_weave_net.py",
+        "tests/kubernetes/test_add_on_migration.py",
+        "tests/sim/test_migration.py",
+        # Other clients, modes of Docker and applications.
+        "tests/docker/test_proxy_clients.py",
+        "tests/docker/test_swarm.py",
+        "tests/docker/versions/test_userns_remap.py",
+        "tests/docs/test_multicast.py",
+        "tests/kernel/agents/test_continuity_etcd.py",
+        "tests/sim/test_dask_cluster.py",
+        # Floods, large networks and many seeds.
+        "tests/kernel/sleeve/test_hostile_datagrams.py",
+        "tests/sim/test_conflicting_rings.py",
+        "tests/sim/test_gossip.py",
+        "tests/sim/test_mutants.py",
+        "tests/sim/test_seeds.py",
+        "tests/sim/test_shrink.py",
+        "tests/sim/test_soak.py",
+        "tests/sim/test_sparse_graph.py",
+        "tests/sim/test_timeline.py",
+        "tests/sim/test_tutorial.py",
     ),
     "test-machines": ("tests/machines/",),
     "test-migration": ("tests/migration/",),
 }
+
+OLDER_VERSIONS = {
+    "tests/docker/versions/": ("installed",),
+    "tests/kernel/agents/test_upgrade_from_release.py": (VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0),
+}
+"""The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
 
 LONG = (
     "tests/chaos/test_fixed_seeds.py",
@@ -53,6 +117,7 @@ LONG = (
     "tests/docs/test_readme.py",
     "tests/docs/test_reverse_proxy.py",
     "tests/kernel/agents/test_continuity.py",
+    "tests/kernel/agents/test_continuity_etcd.py",
     "tests/kernel/agents/test_dns.py",
     "tests/kernel/agents/test_services.py",
     "tests/kernel/agents/test_weave_command.py",
@@ -65,6 +130,7 @@ LONG = (
     "tests/docker/versions/test_comparison.py",
     "tests/docker/versions/test_compose_applications.py",
     "tests/docker/versions/test_dns_relay.py",
+    "tests/compatibility/test_benchmarks.py",
     "tests/compatibility/test_kernel_5_10.py",
     "tests/compatibility/test_library_versions.py",
     "tests/kernel/ipsec/test_esp.py",
@@ -74,6 +140,10 @@ LONG = (
 
 def target_of(node_id: str) -> str:
     """Return the target that runs a test."""
+    parameters = node_id.partition("[")[2].removesuffix("]").split("-")
+    for prefix, versions in OLDER_VERSIONS.items():
+        if node_id.startswith(prefix) and any(version in parameters for version in versions):
+            return "test-compatibility"
     matches = (
         (prefix, name) for name, prefixes in TARGETS.items() for prefix in prefixes if node_id.startswith(prefix)
     )

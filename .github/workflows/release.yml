@@ -10,6 +10,8 @@ permissions:
 jobs:
   test:
     uses: ./.github/workflows/test.yml
+    with:
+      targets: '["test", "test-system", "test-compatibility"]'
 
   build:
     runs-on: ubuntu-24.04

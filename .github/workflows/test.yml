@@ -7,6 +7,11 @@ on:
   schedule:
     - cron: "17 3 * * *"
   workflow_call:
+    inputs:
+      targets:
+        description: The make targets to run, as a JSON array
+        type: string
+        required: true
 
 permissions:
   contents: read
@@ -19,8 +24,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The nightly run also tries fresh seeds, in the simulator and on real hosts.
-        target: ${{ fromJSON(github.event_name == 'schedule' && '["test", "test-system", "soak", "chaos"]' || '["test", "test-system"]') }}
+        # The nightly run also tries other versions, the mutants, and fresh seeds in the simulator and on real hosts.
+        target: ${{ fromJSON(inputs.targets || github.event_name == 'schedule' && '["test", "test-system", "test-compatibility", "mutants", "soak", "chaos"]' || '["test", "test-system"]') }}
     container:
       image: debian:12
       # The tests create namespaces, load eBPF programs and run Docker, whose overlay storage needs real filesystems.
@@ -34,7 +39,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Build the programs of Kubernetes
-        if: matrix.target == 'test-system'
+        if: matrix.target == 'test-system' || matrix.target == 'test-compatibility'
         run: make kubernetes
       - run: make ${{ matrix.target }} ${{ matrix.target == 'chaos' && 'MINUTES=60' || '' }}
       - uses: actions/upload-artifact@v7

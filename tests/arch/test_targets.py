@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.summary import summarize
-from tests.targets import LONG, TARGETS, target_of
+from tests.targets import LONG, OLDER_VERSIONS, TARGETS, target_of
 
 ROOT = Path(__file__).parents[2]
 PREFIXES = [prefix for prefixes in TARGETS.values() for prefix in prefixes]
@@ -33,7 +33,9 @@ def test_no_prefix_is_listed_twice() -> None:
     assert len(PREFIXES) == len(set(PREFIXES))
 
 
-@pytest.mark.parametrize("prefix", sorted({prefix for prefix in (*PREFIXES, *LONG) if not prefix.endswith("/")}))
+@pytest.mark.parametrize(
+    "prefix", sorted({prefix for prefix in (*PREFIXES, *LONG, *OLDER_VERSIONS) if not prefix.endswith("/")})
+)
 def test_every_listed_file_and_test_exists(prefix: str) -> None:
     """A renamed file or test would silently move to the `make` target of its directory."""
     file, _, test = prefix.partition("::")
@@ -47,6 +49,10 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
         ("tests/unit/test_sanitizers.py::test_one", "test-system"),
         ("tests/kernel/firewall/test_overlay_firewall.py::test_one", "test"),
         ("tests/kernel/test_new.py::test_one", "test-system"),
+        ("tests/sim/test_new.py::test_one", "test"),
+        ("tests/docker/versions/test_new.py::test_one[newest-spread]", "test-system"),
+        ("tests/docker/versions/test_new.py::test_one[installed-spread]", "test-compatibility"),
+        ("tests/chaos/test_fixed_seeds.py::test_one[seed1-installed]", "test-system"),
         ("tests/new/test_new.py::test_one", "test-system"),
         ("tests/machines/test_new.py::test_one", "test-machines"),
     ],
