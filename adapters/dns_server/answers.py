@@ -17,7 +17,7 @@ import random
 import struct
 from collections.abc import Sequence
 
-from adapters.dns_server.members import Member, Members, Membership, preferred
+from adapters.dns_server.members import Members
 from adapters.dns_server.network_names import NetworkNames
 from adapters.dns_server.truncation import udp_size
 from adapters.dns_server.wire import (
@@ -50,7 +50,8 @@ from adapters.dns_server.wire import (
     service_data,
     text_data,
 )
-from core.dns.answer_types import NETWORK_KEY_PREFIX
+from core.dns.answer_types import NETWORK_KEY_PREFIX, Member, Membership
+from core.dns.resolution import preferred
 
 RECORDS_MAX = 500_000
 """These take about 300 MB. Names beyond the limit do not resolve, which the status reports."""
@@ -146,6 +147,7 @@ class Table:
         """Create a table without names for `domain`, which must be absolute and in lower case."""
         self.domain = name_bytes(domain)
         """The encoded domain."""
+        self.domain_name = domain
         self.members = Members()
         self.on_networks = NetworkNames()
         self._full_names: dict[bytes, Node] = {}
@@ -193,7 +195,8 @@ class Table:
         count = len(hosts) + len(services) + len(texts)
         is_full = bool(count) and self.records + count > RECORDS_MAX
         self.left_out += is_full
-        (self.on_networks if is_on_network else self.members).set(name, _NO_MEMBERSHIP if is_full else membership)
+        index = self.on_networks if is_on_network else self.members
+        index.set(key.removeprefix(NETWORK_KEY_PREFIX), _NO_MEMBERSHIP if is_full else membership)
         if is_full or not count:
             return
         served = {member.address for member in preferred(membership.members)}
@@ -268,13 +271,21 @@ class Table:
             self._cache_response(query, question_end, node, answer)
         return answer
 
-    def membership(self, name: bytes) -> Membership:
-        """Return the addresses of an encoded name in lower case, with their containers as far as they are known."""
-        if (membership := self.members.by_name.get(name)) is not None:
+    def group_of(self, addresses: Sequence[bytes]) -> str:
+        """Return the DNS group of the local container with these addresses; empty if it has none."""
+        return self.members.group_of(addresses)
+
+    def membership(self, key: str) -> Membership:
+        """Return the addresses for a key of the zone, with their containers as far as they are known."""
+        if (membership := self.members.by_name.get(key)) is not None:
             return membership
+        if key.startswith(NETWORK_KEY_PREFIX):
+            return self.on_networks.get(key.removeprefix(NETWORK_KEY_PREFIX))
+        if key not in self._addresses:
+            return _NO_MEMBERSHIP
         members = [
             Member(mapped_address(data[RECORD_HEAD_SIZE:]), int.from_bytes(data[6:10]), rank)
-            for records in self._names.get(name, ())
+            for records in self._names[name_bytes(key)]
             if records.kind in (A, AAAA)
             for rank, data in records.ranked()
         ]

@@ -12,14 +12,13 @@ import socket
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from adapters.dns_server.client_view import LocalContainers, Querier
 from adapters.dns_server.held_queries import HOLD_MS, HeldQueries
 from adapters.dns_server.upstream import IN_FLIGHT_MAX, Upstream
 from adapters.dns_server.upstream_query import address_for
 from adapters.dns_server.upstream_sockets import ContainerSockets
-from adapters.shared.dns.relay import RelayClient
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
 from core.defaults import DNS_PORT, DOCKER_DNS_SERVER
+from core.dns.queriers import LocalContainers, Querier, RelayClient
 from core.ordered_set import OrderedSet
 
 DOCKER_TIMEOUT_MS = 13_000

@@ -6,13 +6,11 @@ None if it follows later through `Client.reply`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import Referral, packed_address, select, select_on_plugin_network
 from adapters.dns_server.held_queries import HeldQueries
-from adapters.dns_server.members import Member, first_label
+from adapters.dns_server.members import first_label
 from adapters.dns_server.relays import Relays, RelaySockets
 from adapters.dns_server.slow_path import reply_to
 from adapters.dns_server.upstream import Client, Upstream
@@ -26,8 +24,11 @@ from adapters.dns_server.wire import (
     SERVFAIL,
     failure,
     labels_of,
+    name_text,
     question_of,
 )
+from core.dns.queriers import Querier, packed_address
+from core.dns.resolution import Referral, Resolution, resolve, resolve_for_addresses
 
 
 class Resolver:
@@ -74,49 +75,50 @@ class Resolver:
             return self._relay(relay, query, client)
         if _is_rejected(reply):
             return reply
-        selection = Referral.FORWARD if relay.is_removed else self._selection(relay, query, client)
-        if relay.querier is None and not relay.is_removed and (reply is not None or self._is_for_some(query)):
+        if relay.is_removed:
+            return self._relay(relay, query, client)
+        name = _name_of(query)
+        if relay.querier is None:
+            if reply is None and not self._is_for_some(name):
+                return self._relay(relay, query, client)
             self._relays.record_activity(relay)
             return relay.held.hold(query, client, again)
-        if not isinstance(selection, Referral):
-            reply = self.table.answer_with(query, selection, is_tcp=client.is_tcp)
-        is_missing = selection is Referral.MISSING or (selection is not Referral.FORWARD and _is_nxdomain(reply))
-        if self.is_partial and is_missing:
+        _, members, referral = self._resolve(name, relay.querier, client)
+        if referral is None:
+            reply = self.table.answer_with(query, members, is_tcp=client.is_tcp)
+        elif referral is not Referral.TABLE:
+            reply = None
+        if self.is_partial and (referral is Referral.MISSING or _is_nxdomain(reply)):
             return self._held.hold(query, client, again)
-        if selection in (Referral.FORWARD, Referral.MISSING) or reply is None:
+        if reply is None:
             return self._relay(relay, query, client)
-        is_known = any(reply[6:8]) or (selection is not Referral.TABLE and question_of(query)[-4:] in HOST_TYPES)
-        return reply if is_known or _name_of(query).endswith(self.table.domain) else self._relay(relay, query, client)
+        is_known = any(reply[6:8]) or (referral is None and question_of(query)[-4:] in HOST_TYPES)
+        return reply if is_known or name.endswith(self.table.domain) else self._relay(relay, query, client)
 
     def _relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
         if relay.servers:
             self._relays.record_activity(relay)
         return _forward(query, client, relay.upstream, relay.servers)
 
-    def _selection(self, relay: RelaySockets, query: bytes, client: Client) -> Sequence[Member] | Referral:
-        querier, name = relay.querier, _name_of(query)
-        if querier is None:
-            return Referral.TABLE
-        if querier.name:
-            return select_on_plugin_network(self.table, name, querier, self._relays.local)
-        return select(self.table, name, querier.addresses or (packed_address(client.address),))
+    def _resolve(self, name: bytes, querier: Querier | None, client: Client) -> Resolution:
+        if querier is not None and (querier.name or querier.addresses):
+            return resolve(self.table, name_text(name), querier, self._relays.local)
+        return resolve_for_addresses(self.table, name_text(name), (packed_address(client.address),))
 
     def _answer_by_source(self, query: bytes, client: Client) -> bytes | None:
         reply = self._answer(query, client)
         if reply is None or _is_rejected(reply) or not self._varies(query):
             return reply
-        selection = select(self.table, _name_of(query), (packed_address(client.address),))
-        if isinstance(selection, Referral):
-            return reply
-        return self.table.answer_with(query, selection, is_tcp=client.is_tcp)
+        _, members, referral = self._resolve(_name_of(query), None, client)
+        return self.table.answer_with(query, members, is_tcp=client.is_tcp) if referral is None else reply
 
     def _answer(self, query: bytes, client: Client) -> bytes | None:
         """Return the response that is the same for all clients; None for an external name."""
         return self.table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self.table, is_tcp=client.is_tcp)
 
-    def _is_for_some(self, query: bytes) -> bool:
+    def _is_for_some(self, name: bytes) -> bool:
         """Return whether the containers of some project or network resolve a name."""
-        return _name_of(query) in self.table.members.by_name or _name_of(query) in self.table.on_networks
+        return name_text(name) in self.table.members.by_name or name_text(name) in self.table.on_networks
 
     def _varies(self, query: bytes) -> bool:
         return first_label(query[HEADER_SIZE:]).lower() in self.table.members.varying_labels

@@ -10,6 +10,9 @@ from __future__ import annotations
 
 import ipaddress
 import struct
+from functools import lru_cache
+
+from core.dns.queriers import joined_labels
 
 IN = b"\0\1"
 A, PTR, SOA, TXT, AAAA, SRV, ANY = (struct.pack("!HH", kind, 1) for kind in (1, 12, 6, 16, 28, 33, 255))
@@ -39,14 +42,23 @@ RCODE_MASK = 0x0F
 TRUNCATED = 0x02
 """The TC bit, in the third byte of a header."""
 LABEL_SIZE_MAX = 63
+NAMES_CACHED = 512
+"""Containers query the same few names over and over, and converting one takes as long as resolving it."""
 SOA_TIMES_S = (3_600, 600, 86_400)
 """Refresh, retry and expire times of the SOA record. They are for secondary servers, of which there are none."""
 
 
+@lru_cache(NAMES_CACHED)
 def name_bytes(name: str) -> bytes:
     """Encode an absolute name without compression, preserving its case."""
     labels = name.rstrip(".").split(".") if name != "." else []
     return b"".join(bytes((len(label),)) + label.encode("ascii") for label in labels) + b"\0"
+
+
+@lru_cache(NAMES_CACHED)
+def name_text(name: bytes) -> str:
+    """Decode a well-formed name in lower case for `core.dns.resolution`."""
+    return joined_labels(label[1:].decode(errors="replace") for label in labels_of(name) or ())
 
 
 def reverse_name(address: bytes) -> bytes:

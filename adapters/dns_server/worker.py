@@ -20,10 +20,8 @@ from functools import partial
 from typing import Any
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import Subnets
 from adapters.dns_server.held_queries import HeldQueries, Resolve
 from adapters.dns_server.listeners import Listeners
-from adapters.dns_server.members import Member, Membership
 from adapters.dns_server.relays import Relays, RelaySockets
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.tcp_server import TcpClients
@@ -43,6 +41,8 @@ from adapters.shared.children.control_socket import (
 from adapters.shared.dns.control import packed, unpacker
 from adapters.shared.dns.relay import client_of
 from adapters.shared.options.dns import ServerOptions
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import Subnets
 
 TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""

@@ -22,7 +22,6 @@ from adapters.docker_proxy.static_addresses import bare
 from adapters.shared.agent_client import Agent, NotRunning, Refused
 from adapters.shared.dns.container_resolv_conf import dns_servers
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
-from adapters.shared.dns.relay import RelayClient
 from adapters.shared.docker.client import Docker, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.describer import named
@@ -35,6 +34,7 @@ from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
 from core.containers.names import has_shared_hostname
+from core.dns.queriers import RelayClient
 from core.ipam.allocation.pending_reasons import Obstacle
 from core.log_level import LogLevel, WriteLog
 

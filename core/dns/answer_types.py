@@ -6,12 +6,16 @@ The DNS server is a separate process with no other state. It never queries the a
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from core.types import Address
 
 NETWORK_KEY_PREFIX = "@"
 """Begins the key of a name on a named network, as in `@db.shop_back.`. No DNS name has this character."""
+LOCAL = 0
+"""The rank of this host's records."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,3 +87,34 @@ class NameAnswers:
     """The Compose projects with a running container that depends on a service of this name. Ascending."""
     is_in_projects: bool = False
     """The name is outside the weave domain, and each address is only for the clients of its own project."""
+
+    @property
+    def membership(self) -> Membership:
+        """What `core.dns.resolution` selects from."""
+        members = [
+            Member(it.address.to_bytes(16), it.ttl_s, it.rank, it.is_ready, it.is_starting, it.project, it.group)
+            for it in self.hosts
+        ]
+        return Membership(members, self.reserved_by, self.needed_by)
+
+
+class Member(NamedTuple):
+    """One address of a name. The fields are those of `HostAnswer`."""
+
+    address: bytes
+    """In 16 bytes."""
+    ttl_s: int
+    rank: int
+    is_ready: bool = True
+    is_starting: bool = False
+    project: str = ""
+    group: str = ""
+
+
+class Membership(NamedTuple):
+    """All addresses of a name, and the projects that have the name even without one."""
+
+    members: Sequence[Member] = ()
+    reserved_by: Sequence[str] = ()
+    needed_by: Sequence[str] = ()
+    """The projects that depend on a service with the name."""

@@ -4,8 +4,8 @@ A name resolves to the records of all reachable hosts. An unreachable host's rec
 (`core.dns.reachability_hold`). If a host has lost its saved state, only the records that it has published since then
 count, so deleted records never reappear. A container's name or a manually added name shadows a service of that name.
 
-Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). The DNS
-server selects among them for each client. A container's aliases outside the weave domain are only for its project.
+Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). From them,
+`core.dns.resolution` selects for each client. A container's aliases outside the weave domain are only for its project.
 Names on named networks are only for their members. They are stored without the domain, so earlier versions ignore them.
 
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
@@ -14,7 +14,7 @@ change affects are recomputed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import TypeGuard
 
 from core.component import Component
@@ -80,6 +80,11 @@ class Zone(Component):
     def is_starting(self) -> bool:
         """Whether the records of all connected peers are served because this agent has just started."""
         return self._hold.is_starting
+
+    @property
+    def served(self) -> Mapping[str, NameAnswers]:
+        """The answers for all names, by key."""
+        return self._served
 
     def is_present(self, peer: PeerName) -> bool:
         """Return whether the records of a host are served."""

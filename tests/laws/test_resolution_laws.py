@@ -15,11 +15,12 @@ import pytest
 
 from adapters.agent.dns.process import encode_effect
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import LocalContainers, Querier, Subnets
-from adapters.dns_server.members import Member, Membership
 from adapters.dns_server.resolver import Resolver
-from adapters.shared.dns.relay import RelayClient
 from core.containers.description import READY, STARTING, STOPPED, UNHEALTHY
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import LocalContainers, Querier, RelayClient, Subnets
+from core.dns.served_names import ServedNames
+from core.types import address_text
 from tests.unit.adapters.dns_server.in_process import FakeClient, question, result_of
 from tests.unit.core.containers.compose_hosts import RANGE, ComposeHosts, ConnectedHost
 
@@ -115,12 +116,9 @@ def responses(host: ConnectedHost) -> Iterator[tuple[str, str, set[str] | None]]
     for kind, *values in (msgpack.unpackb(message) for effect in host.pushed for message in encode_effect(effect)):
         for *row, members, reserved_by, needed_by in values[0] if kind == "names" else ():
             table.set(*row, membership=Membership([Member(*member) for member in members], reserved_by, needed_by))
-    queriers = {
-        it.name: Querier(
-            RelayClient(it.cidrs, it.name, it.project, dict(it.private_names), it.networks, it.is_only_on_named)
-        )
-        for it in host.relays.values()
-    }
+    clients = [RelayClient.of(settings) for settings in host.relays.values()]
+    queriers = {client.name: Querier(client) for client in clients}
+    served = ServedNames(host.replica.config, host.replica.zone.served, clients)
     for key, querier in queriers.items():
         local.add(key, querier)
     resolver = Resolver(table, None, None, SimpleNamespace(local=local))
@@ -129,7 +127,10 @@ def responses(host: ConnectedHost) -> Iterator[tuple[str, str, set[str] | None]]
         relay = SimpleNamespace(querier=querier, is_removed=False, servers=(), upstream=None)
         for name, query in QUERIES.items():
             result = result_of(resolver.answer_or_relay(relay, query, FakeClient()))
-            yield client, name, None if result == "SERVFAIL" else set(result.split()) - {"NXDOMAIN"}
+            addresses = None if result == "SERVFAIL" else set(result.split()) - {"NXDOMAIN"}
+            predicted = {address_text(int.from_bytes(it.address)) for it in served.resolve(name, querier).members}
+            assert addresses in (None, predicted), "'weave why' and the simulator get the same result"
+            yield client, name, predicted or addresses
 
 
 @pytest.mark.parametrize("seed", range(40))

@@ -327,13 +327,10 @@ def _row(answers: NameAnswers) -> tuple[object, ...]:
     services = [(srv.target, srv.port, srv.priority, srv.weight, srv.ttl_s, srv.rank) for srv in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
     aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
-    members = [
-        (host.address.to_bytes(16), host.ttl_s, host.rank, host.is_ready, host.is_starting, host.project, host.group)
-        for host in answers.hosts
-    ]
+    members = answers.membership.members
     claims = answers.reserved_by, answers.needed_by
     if answers.is_in_projects:
-        # Without records, the name exists only for the clients that `client_view.py` selects members for.
+        # Without records, the name exists only for the clients that `core.dns.resolution` selects members for.
         return answers.key, (), (), (), (), members, *claims
     is_plain = not (any(claims) or answers.key.startswith(NETWORK_KEY_PREFIX)) and all(
         member[3:] == (True, False, "", "") for member in members

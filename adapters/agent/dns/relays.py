@@ -30,11 +30,12 @@ from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.control import WithSockets, packed
-from adapters.shared.dns.relay import IDENTIFY_S, RELAYS_MAX, TCP_FORWARDERS, Relay, RelayClient, relay_of
+from adapters.shared.dns.relay import IDENTIFY_S, RELAYS_MAX, TCP_FORWARDERS, Relay, relay_of
 from adapters.shared.dns.sockets import open_sockets
 from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from core.dns.queriers import RelayClient
 from core.effects import Effect, SetRelay
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
@@ -184,14 +185,7 @@ class Relays(AgentPart):
         if settings is None:
             self.remove(effect.holder)
             return
-        client = RelayClient(
-            settings.cidrs,
-            settings.name,
-            settings.project,
-            dict(settings.private_names),
-            settings.networks,
-            settings.is_only_on_named,
-        )
+        client = RelayClient.of(settings)
         if self._store(effect.holder, Relay(settings.netns, DOCKER_DNS_SERVER, SERVERS, client, settings.dns_servers)):
             self._update_later(effect.holder)
 

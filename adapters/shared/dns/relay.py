@@ -13,10 +13,11 @@ from __future__ import annotations
 import ipaddress
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DOCKER_DNS_SERVER
+from core.dns.queriers import RelayClient
 
 IDENTIFY_S = 3.0
 """How long a container is looked for once its namespace exists. Then it gets the responses of an unknown client."""
@@ -26,24 +27,6 @@ TCP_FORWARDERS = 2
 """A relay's sockets for forwarding over TCP. While they are busy, queries are tried over UDP, and queue for one."""
 SOCKETS_PER_RELAY = 4 + TCP_FORWARDERS
 """In this order: the owner of the nftables table, the UDP and TCP listeners, and the UDP and TCP forwarders."""
-
-
-@dataclass(frozen=True, slots=True)
-class RelayClient:
-    """What the responses depend on, of the container that sends the queries."""
-
-    cidrs: tuple[str, ...] = ()
-    """Its addresses on the overlay network; none if they are the source addresses of its queries."""
-    name: str = ""
-    """Its container name, in lower case. Only set on the plugin's networks, as are all following fields."""
-    project: str = ""
-    """Its Compose project."""
-    private_names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """The names on its other Docker networks and of its links, in lower case, with their current addresses."""
-    networks: tuple[str, ...] = ()
-    """The names of its networks that span hosts by name."""
-    is_only_on_named: bool = False
-    """It is on no other of the plugin's networks, and so resolves none of their short names."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,10 +30,11 @@ from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, lis
 from adapters.shared.clock import until_tick_s
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import dns_servers
-from adapters.shared.dns.relay import RelayClient, relay_to
+from adapters.shared.dns.relay import relay_to
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_credentials import peer_pid
 from core.defaults import RUNTIME_DIRECTORY
+from core.dns.queriers import RelayClient
 from core.kernel.desired_interfaces import dns_server_for
 from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of

@@ -3,23 +3,14 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Sequence
 
 from dnslib import DNSRecord
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import (
-    LocalContainers,
-    Querier,
-    Referral,
-    Subnets,
-    packed_address,
-    select,
-    select_on_plugin_network,
-)
-from adapters.dns_server.members import Member, Membership
-from adapters.dns_server.wire import name_bytes, plain_address
-from adapters.shared.dns.relay import RelayClient
+from adapters.dns_server.wire import plain_address
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import LocalContainers, Querier, RelayClient, Subnets, packed_address, query_name
+from core.dns.resolution import Referral, Resolution, resolve, resolve_for_addresses
 
 OWN = "10.32.0.9"
 
@@ -34,14 +25,12 @@ def put(table: Table, name: str, *members: Member, reserved_by: tuple[str, ...] 
     table.set(key, hosts, (), (), membership=Membership(members, reserved_by))
 
 
-def shown(selection: Sequence[Member] | Referral) -> list[str] | Referral:
-    if isinstance(selection, Referral):
-        return selection
-    return [str(ipaddress.ip_address(plain_address(item.address))) for item in selection]
+def shown(resolution: Resolution) -> list[str] | Referral:
+    return resolution.referral or [str(ipaddress.ip_address(plain_address(it.address))) for it in resolution.members]
 
 
 def seen_by(table: Table, address: str, name: str) -> list[str] | Referral:
-    return shown(select(table, name_bytes(name), (packed_address(address),)))
+    return shown(resolve_for_addresses(table, query_name(name), (packed_address(address),)))
 
 
 def on_plugin_network(table: Table, name: str, *neighbours: RelayClient, **fields: object) -> list[str] | Referral:
@@ -50,7 +39,7 @@ def on_plugin_network(table: Table, name: str, *neighbours: RelayClient, **field
     for neighbour in neighbours:
         local.add(neighbour.name, Querier(neighbour))
     querier = Querier(RelayClient((f"{OWN}/24",), "app", **fields))  # type: ignore[arg-type]
-    return shown(select_on_plugin_network(table, name_bytes(name), querier, local))
+    return shown(resolve(table, query_name(name), querier, local))
 
 
 def question(name: str, kind: str = "A") -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dnslib import RCODE, DNSRecord
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import packed_address
+from core.dns.queriers import packed_address
 
 
 class FakeClient:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from adapters.dns_server.client_view import packed_address
-from adapters.dns_server.members import LOCAL, Member, Members, Membership
-from adapters.dns_server.wire import name_bytes
+from adapters.dns_server.members import Members
+from core.dns.answer_types import LOCAL, Member, Membership
+from core.dns.queriers import packed_address
 
 ADDRESS, GROUP = packed_address("10.32.0.1"), "shop.weave.local."
-DB, SHOP_DB = name_bytes("db.weave.local."), name_bytes(f"db.{GROUP}")
+DB, SHOP_DB = "db.weave.local.", f"db.{GROUP}"
 
 
 def test_local_container_has_its_group_until_its_last_name_is_removed() -> None:
@@ -15,9 +15,9 @@ def test_local_container_has_its_group_until_its_last_name_is_removed() -> None:
     for name in (DB, SHOP_DB):
         members.set(name, Membership([Member(ADDRESS, 1, LOCAL, group=GROUP)]))
     members.set(DB, Membership())
-    assert members.group_of([packed_address("fd00::1"), ADDRESS]) == name_bytes(GROUP)
+    assert members.group_of([packed_address("fd00::1"), ADDRESS]) == GROUP
     members.set(SHOP_DB, Membership([Member(ADDRESS, 1, LOCAL + 1, group=GROUP)]))
-    assert members.group_of([ADDRESS]) == b"", "the address is now on another host"
+    assert members.group_of([ADDRESS]) == "", "the address is now on another host"
 
 
 def test_label_varies_by_client_while_any_of_its_names_does() -> None:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import pytest
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import Referral
-from adapters.dns_server.members import Member, Membership
+from adapters.dns_server.wire import name_text
 from core.containers.names import network_label
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import LocalContainers, Querier, RelayClient
 from core.dns.records import network_key
+from core.dns.resolution import Referral, resolve
 from tests.unit.adapters.dns_server.clients import addresses_in, member, on_plugin_network, put, question
 
 BACK = {"networks": ("back",), "is_only_on_named": True}
@@ -75,3 +77,10 @@ def test_a_network_whose_name_is_no_label_has_its_own_names(table: Table, networ
     put_on(table, network, "db", member("10.51.0.16"))
     assert on_plugin_network(table, "db", networks=(network,), is_only_on_named=True) == ["10.51.0.16"]
     assert on_plugin_network(table, "db", **BACK) == ["10.48.0.16"]
+
+
+@pytest.mark.parametrize("name", [b"\3@db\4back\0", b"\7db.back\0", b"\2\xff\xfe\0"])
+def test_special_characters_in_a_label_match_no_other_name(table: Table, name: bytes) -> None:
+    put_on(table, "back", "db", member("10.48.0.16", project="shop"))
+    querier = Querier(RelayClient(("10.48.0.9/22",), "app", "shop", networks=("back",)))
+    assert not resolve(table, name_text(name), querier, LocalContainers()).members

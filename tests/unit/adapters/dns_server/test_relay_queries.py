@@ -9,15 +9,14 @@ from collections.abc import Iterator
 import pytest
 
 from adapters.dns_server import upstream
-from adapters.dns_server.client_view import LocalContainers, Querier, Referral, packed_address, select_on_plugin_network
 from adapters.dns_server.held_queries import HeldQueries
-from adapters.dns_server.members import Member, Membership
 from adapters.dns_server.relays import Relays
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.upstream import Upstream
 from adapters.dns_server.upstream_sockets import ContainerSockets
-from adapters.dns_server.wire import name_bytes
-from adapters.shared.dns.relay import RelayClient
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import LocalContainers, Querier, RelayClient, packed_address
+from core.dns.resolution import Referral, resolve
 from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of, table_with_web
 
 
@@ -46,7 +45,7 @@ def test_dependency_that_no_project_provides_prefers_the_local_container_of_that
     table.set("db.weave.local.", (), (), (), membership=Membership([remote], needed_by=("shop",)))
     local.add("db", Querier(RelayClient(("10.32.0.2/24",), "db")))
     querier = Querier(RelayClient(("10.32.0.9/24",), "app", "shop"))
-    assert select_on_plugin_network(table, name_bytes("db."), querier, local) is Referral.FORWARD
+    assert resolve(table, "db.", querier, local).referral is Referral.FORWARD
 
 
 def test_queue_for_tcp_sockets_is_bounded(poll: select.epoll, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,13 +9,12 @@ from collections.abc import Iterator
 import pytest
 from dnslib import DNSRecord
 
-from adapters.dns_server.client_view import packed_address
 from adapters.dns_server.held_queries import HOLD_MS, HeldQueries
 from adapters.dns_server.relays import Relays, RelaySockets
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.upstream import Upstream
-from adapters.shared.dns.relay import RelayClient
 from core.defaults import DOCKER_DNS_SERVER
+from core.dns.queriers import RelayClient, packed_address
 from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, result_of, table_with_web
 
 

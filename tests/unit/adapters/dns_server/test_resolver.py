@@ -8,11 +8,11 @@ from collections.abc import Iterator
 import pytest
 from dnslib import DNSRecord
 
-from adapters.dns_server.client_view import packed_address
 from adapters.dns_server.held_queries import HeldQueries
 from adapters.dns_server.relays import Relays
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.upstream import Upstream
+from core.dns.queriers import packed_address
 from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of, table_with_web
 
 

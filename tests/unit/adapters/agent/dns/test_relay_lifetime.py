@@ -13,8 +13,9 @@ import pytest
 from adapters.agent.dns import relays
 from adapters.agent.dns.relays import Relays
 from adapters.shared.dns.control import WithSockets, unpacker
-from adapters.shared.dns.relay import Relay, RelayClient
+from adapters.shared.dns.relay import Relay
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from core.dns.queriers import RelayClient
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.loop_harness import run

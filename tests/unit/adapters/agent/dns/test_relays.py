@@ -15,8 +15,9 @@ import pytest
 from adapters.agent.dns import relays
 from adapters.agent.dns.relays import FILE, Relays
 from adapters.shared.dns.control import unpacker
-from adapters.shared.dns.relay import Relay, RelayClient
+from adapters.shared.dns.relay import Relay
 from core.containers.description import RelaySettings
+from core.dns.queriers import RelayClient
 from core.effects import SetRelay
 from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings

@@ -7,8 +7,9 @@ from dataclasses import asdict
 
 import pytest
 
-from adapters.shared.dns.relay import Relay, RelayClient, relay_of, relay_to
+from adapters.shared.dns.relay import Relay, relay_of, relay_to
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DOCKER_DNS_SERVER
+from core.dns.queriers import RelayClient
 
 OTHER = "192.0.2.53"
 RELAY = Relay(

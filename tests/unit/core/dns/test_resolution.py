@@ -6,12 +6,9 @@ import pytest
 from dnslib import RCODE, DNSRecord
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.client_view import (
-    Referral,
-    packed_address,
-)
-from adapters.dns_server.members import Member, Membership
-from adapters.shared.dns.relay import RelayClient
+from core.dns.answer_types import Member, Membership
+from core.dns.queriers import RelayClient, packed_address
+from core.dns.resolution import Referral
 from tests.unit.adapters.dns_server.clients import (
     OWN,
     addresses_in,
