@@ -32,15 +32,12 @@ KIND_MASK = 7
 """Selects the kind in the first byte."""
 KEY_MASK = 0xFFFF_FFFF_00F8
 """Selects cipher, epoch and receiver in the first 8 bytes."""
-POSITION_AT, TOTAL_AT = 6, 7
-"""Offsets of two fields in the header."""
 RUN_MAX = 255
 """The maximum number of datagrams in a run; the field has 8 bits."""
 SIZE_MIN = HEADER_SIZE + min(TAG_SIZES.values())
 """Size of the smallest valid datagram in bytes."""
 STEP = 1 << 48
 """Difference between the first header words of two successive datagrams of a run."""
-COUNTER_BITS = 64
 
 
 class Run(NamedTuple):
