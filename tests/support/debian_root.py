@@ -74,6 +74,12 @@ def newest_docker() -> Path:
     return root("sid", HOST_WITH_DOCKER)
 
 
+def compose() -> Path:
+    """Return Debian 13's Compose plugin, the oldest supported one; it runs here, too. Raises: UnavailableError."""
+    directory = _unpacked("trixie", "compose", ("docker-compose",), with_dependencies=False)
+    return directory / "usr/libexec/docker/cli-plugins/docker-compose"
+
+
 def newest_containerd() -> Path:
     """Return a directory with the newest containerd that Debian has; it runs here, too. Raises: UnavailableError."""
     return _unpacked("sid", "containerd", ("containerd",), with_dependencies=False)
