@@ -128,6 +128,8 @@ class Problem(StrEnum):
 
     # Warnings about other hosts and applications.
     PEER_UNREACHABLE = "peer-unreachable"
+    RECORDS_LOST = "records-lost"
+    """A host that was restored from a backup has lost records that no other host can publish for it."""
     CONTAINER_UNHEALTHY = "container-unhealthy"
     CONTAINER_UNPUBLISHED = "container-unpublished"
     CONTAINER_CRASH_LOOP = "container-crash-loop"
