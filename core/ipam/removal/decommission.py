@@ -17,6 +17,7 @@ from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, gone
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.owned_ranges import Space
+from core.ipam.slots import slot_block
 from core.types import PeerName, RequestId
 
 TIMER = "ipam/leave"
@@ -81,7 +82,7 @@ class Decommission:
         members = self._bootstrap.membership.other_members()
         successors = [peer for peer in members if self._context.network.reachable(peer)][:SUCCESSORS_MAX]
         others = self._others()
-        if not successors and others and self._space.ranges():
+        if not successors and others and self._space.ranges() and not self._has_only_unused_slots():
             self._context.mark("leaving.no-heir")
             self._context.refuse(
                 request,
@@ -175,6 +176,12 @@ class Decommission:
         else:
             self._successor = None
             self._context.timer(TIMER, LAST_FACTS_MS)
+
+    def _has_only_unused_slots(self) -> bool:
+        """A host without containers may own a few slots that it has leased early. They do not prevent a reset."""
+        block = slot_block(self._context.config.universe)
+        has_only_slots = block is not None and all(run.lo in block for run in self._space.ranges())
+        return has_only_slots and not self._context.facts.of(self._context.me, AttachmentRecord)
 
     def _others(self) -> list[PeerName]:
         """Return all other peers that own anything in our ring, or may do so, and were not removed."""
