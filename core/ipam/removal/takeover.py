@@ -12,6 +12,7 @@ documented as unsafe.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 
@@ -114,13 +115,10 @@ class Takeover:
         - Without `force` in a large network (`waits_indefinitely`), it has no timeout. Neither has `remove_ephemeral`,
           in a network of any size.
         """
-        peers: dict[str, str] = {}
-        for name in names:
-            resolved = self._resolve(name)
-            if isinstance(resolved, str):
-                self._context.refuse(request, resolved)
-                return
-            peers[resolved[0]] = name
+        peers = resolve_targets(self._context, names, self._ring.view().shares(), self._advice)
+        if isinstance(peers, str):
+            self._context.refuse(request, peers)
+            return
         self._resume()
         record = self._record()
         if record is not None and self._request is not None and len(self._waiting) < WAITING_MAX:
@@ -269,7 +267,7 @@ class Takeover:
         if record is None:
             for taker, other in sorted(takeovers(self._context).items()):
                 if other.attempts and taker not in peers:
-                    return self._referral(taker, other, " ".join(peers.values()))
+                    return self._referral(taker, other, shlex.join(peers.values()))
             return ""
         others = [target for target in record.targets if target not in peers]
         if self._request is not None or not record.attempts or len(others) + len(peers) > TARGETS_MAX:
@@ -277,7 +275,7 @@ class Takeover:
         if force and others:
             return (
                 f"this host is also removing {self._labels.listed(others)}, and --force must name all of them: 'weave "
-                f"rmpeer --force {' '.join(peers.values())} {self._labels.typed(others)}'"
+                f"rmpeer --force {shlex.join(peers.values())} {self._labels.typed(others)}'"
             )
         return ""
 
@@ -333,7 +331,7 @@ class Takeover:
             if taker < self._context.me and taker not in record.targets:
                 if record.attempts and other.attempts:
                     # Each would wait forever for the targets of the other.
-                    return self._referral(taker, other, self._display_names(record.targets))
+                    return self._referral(taker, other, self._typed(record.targets))
                 shared = [target for target in record.targets if target in other.targets]
                 if shared:
                     self._context.mark("takeover.yielded")
@@ -353,6 +351,9 @@ class Takeover:
 
     def _display_names(self, targets: Iterable[str], glue: str = " ") -> str:
         return glue.join(self._names.get(target) or self._labels.of(target) for target in targets)
+
+    def _typed(self, targets: Iterable[str]) -> str:
+        return shlex.join(self._display_names((target,)) for target in targets)
 
     def _node_of(self, target: str) -> str:
         """Return a peer's Kubernetes node UID; empty if it has none."""
@@ -434,7 +435,7 @@ class Takeover:
         return (
             f"{names} cannot be removed safely: {self._labels.listed(missing)} may have received addresses from it "
             f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try "
-            f"again; or, if they are also gone, remove all at once: 'weave rmpeer {names} "
+            f"again; or, if they are also gone, remove all at once: 'weave rmpeer {self._typed(record.targets)} "
             f"{self._labels.typed(missing)}'; or add --force, at the risk of duplicate "
             f"addresses{removal_caveat(self._context, missing)}"
         )
@@ -453,20 +454,25 @@ class Takeover:
         self._request = None
         self._start_queued()
 
-    def _resolve(self, name: str) -> tuple[PeerName] | str:
-        """Return the peer with a name or nickname, or the reason why it cannot be removed."""
-        facts = self._context.facts
-        known = list(dict.fromkeys([*facts.peers(), *self._ring.view().shares()]))
-        matches = [peer for peer in known if peer == name] or self._labels.named(name)
+
+def resolve_targets(
+    context: Context, names: Iterable[str], owners: Collection[PeerName], advice: RemovalAdvice
+) -> dict[str, str] | str:
+    """Return the peers with these names or nicknames, and how each was named; or why one cannot be removed."""
+    labels, known = PeerLabels(context), {*context.facts.peers(), *owners}
+    peers: dict[str, str] = {}
+    for name in names:
+        matches = [PeerName(name)] if name in known else labels.named(name)
         if not matches:
             text = f"unknown peer {name}: 'weave status peers' and 'weave status ipam' list the known peers"
-            return "\n".join(filter(None, (text, self._advice(None))))
+            return "\n".join(filter(None, (text, advice(None))))
         if len(matches) > 1:
             return f"{len(matches)} peers have the nickname {name} ({', '.join(matches)}): use the peer name instead"
-        peer = matches[0]
-        if peer == self._context.me:
-            return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {name}' on another host"
-        if self._context.network.reachable(peer):
+        if matches[0] == context.me:
+            typed = shlex.quote(name)
+            return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {typed}' on another host"
+        if context.network.reachable(matches[0]):
             why = "two owners would allocate the same addresses"
             return f"{name} is connected, or was a minute ago: stop it first and wait, because {why}"
-        return (peer,)
+        peers[matches[0]] = name
+    return peers
