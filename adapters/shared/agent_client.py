@@ -350,6 +350,8 @@ class Agent:
             try:
                 return _text_of(await exchange_async(self._address, method, path, *_body_of(form), timeout_s=limit_s))
             except TimeoutError as error:
+                if needs_address and (isolation := await self._isolation()):
+                    raise AgentError(UNAVAILABLE, isolation) from error
                 text = f"the weave agent did not respond within {limit_s:g} s"
                 raise AgentError(UNAVAILABLE, f"{text}; see 'weave status ipam' for pending requests") from error
             except OSError as error:
@@ -357,6 +359,22 @@ class Agent:
                 if time.monotonic() - down_since_s >= self._timeouts.restart_s:
                     raise NotRunning(self._unreachable_message()) from error
             await asyncio.sleep(RETRY_INTERVAL_S)
+
+    async def _isolation(self) -> str:
+        """Explain that all connections of this host fail; empty if one works, or the agent does not respond."""
+        import json
+
+        try:
+            connections = json.loads(await self._request("GET", "/peers"))["Router"]["Connections"]
+            failures = [f"{item['Address']}: {item['Info']}" for item in connections if item["State"] != "established"]
+        except (AgentError, ValueError, LookupError, TypeError):
+            return ""
+        if not failures or len(failures) < len(connections):
+            return ""
+        return (
+            f"the container cannot be attached yet, because this host has not reached any other host ({failures[0]}); "
+            "check that the peer is up and that its ports are open, and see 'weave doctor'"
+        )
 
     def _unreachable_message(self) -> str:
         if not self._timeouts.restart_s:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from adapters.shared.agent_client import Agent, AgentTimeouts, NotRunning, Refused
+from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts, NotRunning, Refused
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
@@ -88,3 +88,26 @@ def test_http_400_from_the_agent_is_raised_as_a_refusal(tmp_path: Path) -> None:
 
     with pytest.raises(Refused, match="no"):
         query_agent(path, launch)
+
+
+@pytest.mark.parametrize(
+    ("states", "text"),
+    [
+        (["failed"], r"not reached any other host \(host1:6783: refused\)"),
+        (["failed", "established"], "did not respond"),
+        ([], "did not respond"),
+    ],
+)
+def test_allocation_that_times_out_says_if_no_peer_was_reached(tmp_path: Path, states: list[str], text: str) -> None:
+    async def handler(request: web.Request) -> web.Response:
+        if request.path != "/peers":
+            await asyncio.Event().wait()
+        connections = [{"Address": "host1:6783", "State": state, "Info": "refused"} for state in states]
+        return web.json_response({"Router": {"Connections": connections}})
+
+    async def main() -> None:
+        await serve(tmp_path / "s", handler)
+        await Agent(str(tmp_path / "s"), AgentTimeouts(0, UNIT_TIMEOUT_S, 0.01)).allocate("c1", "10.32.0.0/12")
+
+    with pytest.raises(AgentError, match=text):
+        asyncio.run(main())
