@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from functools import cached_property
 
+from core.containers.index import all_containers
 from core.context import Context
 from core.defaults import IFNAME
 from core.dns.fqdn import key_of
@@ -39,14 +40,16 @@ class AttachedTargets:
         return self._labels.listed(sorted(peers)) if peers else ""
 
     def named_network_of(self, service: ServiceRecord) -> str:
-        """Return a named network on which a container has the name or address of a target; empty if there is none."""
+        """Return a named network of the container that a target names; empty if there is none."""
         facts, domain = self._context.facts, self._context.config.domain
         hosts = [key_of(f"{target_of(text).host.rstrip('.')}.").removesuffix(domain) for text in service.targets]
-        for peer, _, name in facts.all(NameRecord):
-            if is_in_network(name) and any(form in hosts for form in _forms(name)):
-                attachment = facts.get(peer, attachment_key(name.container, IFNAME), AttachmentRecord)
-                return "" if attachment is None else attachment.network
-        return ""
+        names = ((peer, name) for peer, _, name in facts.all(NameRecord) if is_in_network(name))
+        holders = [(peer, name.container) for peer, name in names if any(form in hosts for form in _forms(name))]
+        # The command replaces the name of a local container with its ID.
+        by_id = ((peer, record) for peer, ident, record in all_containers(facts) if f"{ident}." in hosts)
+        holders += ((peer, holder) for peer, record in by_id for holder in record.holders)
+        attachments = (facts.get(peer, attachment_key(holder, IFNAME), AttachmentRecord) for peer, holder in holders)
+        return next((item.network for item in attachments if item is not None and item.network), "")
 
     @cached_property
     def _peers(self) -> dict[str, OrderedSet[PeerName]]:

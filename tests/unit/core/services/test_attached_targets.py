@@ -1,29 +1,18 @@
-"""Tests that a service without a healthy endpoint advises attaching a container only if none is attached."""
+"""Tests the explanation for a service whose target is on a named network."""
 
 from __future__ import annotations
 
 import pytest
 
-from core.events import EndpointsChecked, ServiceSet
-from core.types import Instant
-from tests.unit.adapters.command.served_network import healthy_host
+from core.facts.types import ServiceRecord
+from core.services.attached_targets import AttachedTargets
+from tests.unit.core.views.history import past_of
+from tests.unit.core.views.topology_map.facts import ANN, Hosts
 
 
-@pytest.mark.parametrize(
-    ("target", "advice"),
-    [
-        ("web:80", "it is attached on host1, but has not passed its health check"),
-        ("WEB.weave.local:80", "it is attached on host1, "),
-        ("db:80", "it is attached on host3, "),
-        ("db.weave.local:80", "it is attached on host3, "),
-        ("10.32.0.30:80", "it is attached on host3, "),
-        ("10.32.0.31:80", "attach a container"),
-        ("other:80", "attach a container"),
-    ],
-)
-def test_advice_depends_on_whether_the_target_is_attached_on_any_host(target: str, advice: str) -> None:
-    host = healthy_host()
-    host.command(ServiceSet("shop", "export", "8080", (), (target,)))
-    host.happens(EndpointsChecked((), ()))
-    (service,) = host.book.replica.describe(Instant(host.book.now_ms, 0)).services
-    assert service.problem.startswith(f"no healthy endpoint for {target}: {advice}")
+@pytest.mark.parametrize(("target", "network"), [("id-shop-db-1:6379", "shop_default"), ("id-other:6379", "")])
+def test_container_on_a_named_network_is_found_by_its_id(target: str, network: str) -> None:
+    sample = Hosts()
+    sample.run(ANN, "shop-db-1", "10.48.0.1 shop_default")
+    service = ServiceRecord("db", 1, "export", "tcp", 6379, (), (target,), (), "tcp", 7)
+    assert AttachedTargets(past_of(sample).context).named_network_of(service) == network
