@@ -19,6 +19,8 @@ from adapters.command.common import (
     runtime_directory,
 )
 from adapters.shared import agent_process, systemd_unit
+from adapters.shared.agent_client import AgentError, query
+from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import (
     AGENT,
     COMMAND,
@@ -29,6 +31,7 @@ from adapters.shared.command_line import (
     show,
     warn,
 )
+from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
 from adapters.shared.peer_name import JOURNAL_FILE
 from core.defaults import PROXY_SOCKET
@@ -44,6 +47,8 @@ PROXY_ENDS = """\
 The Docker API proxy stops too. To keep using Docker in a shell in which you ran 'eval $(weave env)', run:
 
   eval $(weave env --restore)"""
+TRAFFIC_STOPS = "container traffic to other hosts stops {}, and DNS stops now; 'weave launch --resume' restores both"
+WARNING_TIMEOUT_S = 2.0
 STILL_ATTACHED = """\
 WARNING: the following containers are still attached to network "{}":
   {}
@@ -86,6 +91,7 @@ def stop(args: list[str]) -> int:
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
     _remind_of_shells()
+    _warn_of_interruption()
     is_saved = _save_configuration(runtime)
     if not container.end(runtime):
         pid = agent_process.running_pid(runtime)
@@ -122,13 +128,13 @@ def reset(args: list[str]) -> int:
     if pid is None and has_journal and not is_forced:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
+    _remind_of_shells()
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
     if pid is None:
         _warn_of_attached(agent_process.last_options(runtime))
     elif (plugin := settings.of(PluginOptions)) is not None:
         release_networks(plugin)
-    _remind_of_shells()
     if not container.end(runtime) and pid is not None:
         request_best_effort("POST", "/stop")
         agent_process.end(pid)
@@ -192,8 +198,6 @@ def invite(args: list[str]) -> int:
 
 @contextmanager
 def _as_failure() -> Iterator[None]:
-    from adapters.shared.agent_client import AgentError
-
     try:
         yield
     except (agent_process.LaunchError, AgentError) as error:
@@ -225,10 +229,33 @@ def _save_configuration(runtime: Path) -> bool:
     return config == SavedConfig() or bool(config.damage) or running_agent.save(data, config)
 
 
+def _warn_of_interruption() -> None:
+    """Warn about the traffic between hosts that ends with the agent; in a script, only if it ends at once."""
+    try:
+        router = fetch_peers(control_socket(), timeout_s=WARNING_TIMEOUT_S)["Router"]
+    except AgentError:
+        # An agent that does not respond must still be stopped.
+        return
+    links = [item for item in router["Connections"] if item["State"] == "established"]
+    if in_userspace := sum(item["Attrs"].get("name") != "fastdp" for item in links):
+        warn(TRAFFIC_STOPS.format(f"now on {in_userspace} of {len(links)} connections, which the sleeve carries"))
+    elif links and is_terminal():
+        warn(TRAFFIC_STOPS.format("in about a minute"))
+
+
 def _remind_of_shells() -> None:
-    """Warn at a terminal that the proxy stops. Under sudo, there is no way to know whether this shell uses it."""
-    if is_terminal() and ((runtime_directory() / PROXY_SOCKET).exists() or "ORIG_DOCKER_HOST" in os.environ):
+    """Warn at a terminal that the proxy stops, if it is used. Under sudo, only its containers show that."""
+    if is_terminal() and ("ORIG_DOCKER_HOST" in os.environ or _has_proxied_containers()):
         print_stderr(PROXY_ENDS)
+
+
+def _has_proxied_containers() -> bool:
+    """Containers on the plugin's networks are attached under the IDs of their endpoints, not under their own."""
+    try:
+        attached = query(control_socket(), "/ps", timeout_s=WARNING_TIMEOUT_S)
+    except AgentError:
+        return False
+    return (runtime_directory() / PROXY_SOCKET).exists() and any(map(DOCKER_ID.fullmatch, attached.split()))
 
 
 def _warn_of_attached(options: list[str]) -> None:
@@ -243,7 +270,11 @@ def _warn_of_attached(options: list[str]) -> None:
         return
     if plugin is None or not plugin.docker:
         return
-    for network, attached in containers_by_network(plugin.docker, [driver.name for driver in plugin.drivers]).items():
+    networks = containers_by_network(plugin.docker, [driver.name for driver in plugin.drivers])
+    if networks and is_terminal():
+        warn(f"without the agent, Docker may pause or fail to start and stop containers on {', '.join(networks)}")
+        return
+    for network, attached in networks.items():
         ids = " ".join(container_id[:SHORT_ID_SIZE] for container_id in attached)
         print_stderr(STILL_ATTACHED.format(network, ids))
 

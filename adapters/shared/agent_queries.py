@@ -21,6 +21,7 @@ class Connection(TypedDict):
 
     Address: str
     State: str
+    Attrs: dict[str, object]
 
 
 class Link(TypedDict):

@@ -218,7 +218,7 @@ def test_reset_removes_the_agent_container_interfaces_and_state(host: Host, lab:
         assert "later" in result.stderr
         time.sleep(0.2)
     assert (result.returncode, result.stderr) == (0, "")
-    assert SHIM_KEPT.format(host.home / "data" / "shim") in result.stdout
+    assert SHIM_KEPT.format(host.home / "data" / "shim") not in result.stdout, "no container needs it"
     assert not host("ps", "-aq")
     assert "weave" not in lab.run("A", "ip", "-br", "link").stdout
     assert sorted(path.name for path in (host.home / "data").iterdir()) == ["journal.db.lock", "shim"]

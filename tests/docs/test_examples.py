@@ -101,12 +101,14 @@ def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
     assert re.fullmatch(
         r"WARNING: .* web on host1 .*\s+enforced on \d of 2 hosts.*", host1.run_on_terminal("weave policy apply a.yaml")
     )
-    assert "eval $(weave env --restore)" in host1.run_on_terminal("weave stop")
+    stopped = host1.run_on_terminal("weave stop")
+    assert "container traffic to other hosts stops" in stopped
+    assert "weave env" not in stopped
     assert "host1 (not connected" in host2.run("weave ls")
     assert host1.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
-    assert host2.run("weave stop") == ""
+    assert host2.run("weave stop 2>/dev/null") == ""
     assert host2.run("weave launch host1 2>/dev/null").isdigit()
-    assert "eval $(weave env --restore)" in host1.run_on_terminal("weave reset --force")
+    assert "weave env" not in host1.run_on_terminal("weave reset --force")
     host1.run("test ! -e /var/lib/weave/token")
 
 

@@ -41,8 +41,10 @@ def release(settings: Settings) -> None:
             install_shims(shim, is_waiting=False)
         except ProxyError as error:
             raise Failure(f"containers would wait for the network forever: {error}; fix that and retry") from error
+    containers = asyncio.run(_containers(settings, only_running=False))
+    if shim.is_dir() and any(container.entrypoint[:1] == (SHIM,) for container in containers):
         print(SHIM_KEPT.format(shlex.quote(str(shim))))
-    for container in asyncio.run(_containers(settings, only_running=False)):
+    for container in containers:
         _restore(container, is_for_good=True)
         if problem := _remaining_dependency(container, settings.config.domain):
             print_stderr(f"WARNING: container {container.name} {problem}")

@@ -69,3 +69,30 @@ def test_reset_disconnects_containers_but_keeps_networks_that_have_settings_of_t
     stderr = capsys.readouterr().err
     assert "Docker may pause when it removes container web" in stderr
     assert "by-hand is kept" in stderr
+
+
+@pytest.mark.parametrize(
+    ("transport", "is_terminal", "text"),
+    [("sleeve", False, "stops now on 1 of 1"), ("fastdp", True, "in about a minute"), ("fastdp", False, "")],
+)
+def test_stop_says_when_traffic_ends(
+    fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch, transport: str, is_terminal: bool, text: str
+) -> None:
+    warnings: list[str] = []
+    monkeypatch.setattr(lifecycle, "warn", warnings.append)
+    monkeypatch.setattr(lifecycle, "is_terminal", lambda: is_terminal)
+    links = [{"State": "established", "Attrs": {"name": transport}}, {"State": "failed", "Attrs": {}}]
+    fake_host.agent.responses["GET /peers"] = {"Router": {"Connections": links}}
+    lifecycle._warn_of_interruption()
+    assert [text in warning for warning in warnings] == [True] * bool(text)
+
+
+@pytest.mark.parametrize("holder", [ID, f"endpoint-{ID}"])
+def test_proxy_is_mentioned_only_if_it_is_used(
+    fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], holder: str
+) -> None:
+    monkeypatch.setattr(lifecycle, "is_terminal", lambda: True)
+    (fake_host.runtime / lifecycle.PROXY_SOCKET).touch()
+    fake_host.agent.responses["GET /ps"] = f"{holder} 02:00:00:00:00:01 10.32.0.1/12\n"
+    lifecycle._remind_of_shells()
+    assert ("weave env --restore" in capsys.readouterr().err) == (holder == ID)

@@ -64,3 +64,12 @@ def test_shims_stop_waiting_even_if_docker_is_down(tmp_path: Path) -> None:
     install_shims(tmp_path / "shim", is_waiting=True)
     release(host_settings(tmp_path, f"--docker-api=unix://{tmp_path}/docker.sock"))
     assert (tmp_path / "shim/wait/w").read_bytes() == (tmp_path / "shim/no-wait/w").read_bytes()
+
+
+@pytest.mark.parametrize("entrypoint", [SHIM, "/bin/sh"])
+def test_shim_is_mentioned_only_if_a_container_needs_it(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], entrypoint: str
+) -> None:
+    install_shims(tmp_path / "shim", is_waiting=True)
+    with_container(tmp_path, release, Config={"Entrypoint": [entrypoint]})
+    assert ("through the proxy" in capsys.readouterr().out) == (entrypoint == SHIM)
