@@ -114,7 +114,8 @@ def _hosts() -> list[Item]:
         # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
         unattached = []
     local["NotAttached"] = [
-        {"ID": item.id, "Name": item.name, "Why": item.why, "Advice": item.remedy} for item in unattached
+        {"ID": item.id, "Name": item.name, "Why": item.why, "Advice": item.remedy, "Project": item.project}
+        for item in unattached
     ]
     return hosts
 

@@ -6,6 +6,7 @@ imports it.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple
 
@@ -36,6 +37,7 @@ class UnattachedContainer(NamedTuple):
     """The container is configured for another network, or for none."""
     lost_holder: str = ""
     """The identity of an interface that Docker has on one of our networks, but that does not exist."""
+    project: str = ""
 
 
 def off_network(get: Get, attached: Collection[str]) -> list[UnattachedContainer]:
@@ -70,19 +72,24 @@ def explain_unattached(
     """Explain why a container is not attached; None if it is attached or stopped. `ours` is from `our_networks`."""
     if not inspected.state.pid or inspected.shares_network:
         return None
+    project = inspected.labels.get(COMPOSE_PROJECT, "")
     if lost := _lost(inspected, attached, ours):
         why = f"Docker has it on the network {lost[0]}, but its interface there is gone"
-        remedy = f"run 'docker restart {inspected.name}'"
-        return UnattachedContainer(inspected.id, inspected.name, why, remedy, is_intended=False, lost_holder=lost[1])
+        remedy = f"run 'docker restart {shlex.quote(inspected.name)}'"
+        return UnattachedContainer(
+            inspected.id, inspected.name, why, remedy, is_intended=False, lost_holder=lost[1], project=project
+        )
     if _is_attached(inspected, attached):
         return None
     # Containers on our Docker networks are attached under the IDs of their endpoints, not under their own.
     uses_proxy = any(map(DOCKER_ID.fullmatch, attached))
-    return UnattachedContainer(inspected.id, inspected.name, *_reason(inspected, uses_proxy=uses_proxy))
+    return UnattachedContainer(
+        inspected.id, inspected.name, *_reason(inspected, uses_proxy=uses_proxy), project=project
+    )
 
 
 def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, bool]:
-    name, mode = inspected.name, inspected.network_mode or "default"
+    name, mode = shlex.quote(inspected.name), inspected.network_mode or "default"
     attach = f"run 'weave attach {name}'"
     if mode == "host":
         return "it uses the host's network", "run 'weave expose' to put the host on the network", True
@@ -93,10 +100,7 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
         return why, f"remove that network's containers, run 'docker network rm {mode}', and create them again", True
     connect = f"run 'docker network connect {DOCKER_NETWORK} {name}', or create it with --net={DOCKER_NETWORK}"
     if COMPOSE_PROJECT in inspected.labels:
-        connect = (
-            "let its project's networks span hosts (see 'weave help compose-override'), or add the external network "
-            f"{DOCKER_NETWORK} to its service under 'networks:'; then run 'docker compose up -d'"
-        )
+        connect = "run 'weave compose-up' in its project's directory"
     if mode not in ("default", "bridge", "none"):
         why = f"it is on Docker's network {mode}, which weavenet does not manage"
         return why, f"{connect}; or {attach}" if uses_proxy else connect, True

@@ -40,3 +40,12 @@ def test_search_without_a_match_fails(fake_host: FakeHost) -> None:
 def test_control_characters_in_names_are_replaced_even_in_a_pipe(fake_host: FakeHost) -> None:
     serve(fake_host, host("h1\nh2", "web\x1b[2J"))
     assert ls([]) == "h1?h2 (connected)\n  web?[2J\n"
+
+
+def test_project_includes_its_unattached_containers(fake_host: FakeHost) -> None:
+    local = host("h1", "shop-web-1")
+    local["Containers"][0]["Project"] = "shop"
+    serve(fake_host, local)
+    db = {"Id": "d", "Name": "/db", "State": {"Pid": 7}, "Config": {"Labels": {"com.docker.compose.project": "shop"}}}
+    fake_host.docker.responses |= {"GET /containers/json": [db], "GET /containers/d/json": db}
+    assert "db is not on the network" in ls(["shop"])

@@ -44,7 +44,7 @@ def test_each_unattached_container_is_reported_with_a_reason_and_a_remedy() -> N
     intended = {name: container.is_intended for name, container in unattached.items()}
     assert intended == {"cut": False, "declined": True, "detached": False, "lost": False, "monitor": True, "shop": True}
     assert "'docker network connect weave lost'" in unattached["lost"].remedy
-    assert "'networks:'" in unattached["shop"].remedy
+    assert "'weave compose-up'" in unattached["shop"].remedy
     assert not [item for item in unattached.values() if "proxy" in item.why + item.remedy]
     assert "weave expose" in unattached["monitor"].remedy
     assert unattached["cut"].remedy == "run 'docker restart cut'"
