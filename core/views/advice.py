@@ -15,7 +15,9 @@ ADVICE = {
     Problem.NETWORK_UNREACHABLE: "this host has no route there: see 'ip route'",
     Problem.HOST_UNREACHABLE: "if that host answers pings, a firewall rejects the connection: open {ports} there",
     Problem.PROHIBITED: "a firewall rejects the connection: open {ports} there",
-    Problem.CONNECTION_REFUSED: "run 'weave launch --resume' on that host; if it runs, open {ports} in its firewall",
+    Problem.CONNECTION_REFUSED: (
+        "start the agent on that host, as 'weave doctor' there advises; if it runs, open {ports} in its firewall"
+    ),
     Problem.CONNECT_TIMEOUT: "if that host is up, a firewall drops the packets: open {ports} on the way",
     Problem.CONNECTION_STALLED: (
         "the connection was established, so the port is open; if that host is still up, large packets may be "

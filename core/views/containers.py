@@ -12,8 +12,9 @@ from core.containers.description import READY, STARTING
 from core.containers.index import all_containers, state_of
 from core.defaults import DOCKER_NETWORK
 from core.facts.index import FactIndex
-from core.facts.keys import read_attachment_key, read_retired_key
-from core.facts.types import AttachmentRecord, ContainerRecord, RetiredRecord
+from core.facts.keys import home_key, read_attachment_key, read_retired_key
+from core.facts.types import AttachmentRecord, ContainerRecord, HomeRecord, RetiredRecord
+from core.mesh.status import PeerStatus
 from core.types import PeerName
 from core.views.membership import members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
@@ -42,6 +43,8 @@ class Interface:
     """The identity under which it is attached."""
     ifname: str
     record: AttachmentRecord
+    network: str
+    """The name of its Docker network."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,23 +73,26 @@ class AttachedContainer:
     @property
     def networks(self) -> tuple[str, ...]:
         """The names of its networks, sorted."""
-        return tuple(sorted({network_of(item.record) for item in self.interfaces}))
+        return tuple(sorted({item.network for item in self.interfaces}))
 
 
 def host_states(status: Status, facts: FactIndex) -> dict[PeerName, str]:
     """Return the state of each host, omitting those that have left or were removed. O(hosts)."""
     hops, members = dict(status.mesh.next_hops), members_by_peer(status)
     owners = {owner.peer for owner in (() if status.ipam is None else status.ipam.owners)}
-    removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}
+    positions = {item.peer: (item.incarnation, item.seq) for item in status.mesh.peers}
+    removals = ((read_retired_key(key), record) for _, key, record in facts.all(RetiredRecord))
+    removed = {peer for peer, record in removals if positions.get(peer, (0, 0)) <= (record.incarnation, record.seq)}
     direct = {line.peer for line in status.mesh.connections if line.state == "established"}
     states: dict[PeerName, str] = {}
-    for peer in (item.peer for item in status.mesh.peers):
+    for item in status.mesh.peers:
+        peer = item.peer
         if peer == status.config.peer:
             states[peer] = THIS_HOST
             continue
         if peer in direct or hops.get(peer, peer) != peer:
             states[peer] = CONNECTED
-        elif peer in owners or (peer not in removed and facts.of(peer, AttachmentRecord)):
+        elif peer in owners or (peer not in removed and _is_missed(item, facts)):
             states[peer] = NOT_CONNECTED
         else:
             continue
@@ -104,11 +110,6 @@ def container_state(record: ContainerRecord | None, host_state: str | None) -> s
     return RESTARTING if record is not None and record.is_crash_looping else state_of(record)
 
 
-def network_of(attachment: AttachmentRecord) -> str:
-    """Return the name of an attachment's network."""
-    return attachment.network or DOCKER_NETWORK
-
-
 def attached_containers(
     status: Status, facts: FactIndex, states: Mapping[PeerName, str], names: ContainerNames
 ) -> list[AttachedContainer]:
@@ -119,8 +120,10 @@ def attached_containers(
     grouped: dict[tuple[PeerName, str], list[Interface]] = {}
     for peer, key, attachment in facts.all(AttachmentRecord):
         holder, ifname = read_attachment_key(key)
-        ident, _ = described.get((peer, holder), (holder, None))
-        grouped.setdefault((peer, ident), []).append(Interface(holder, ifname, attachment))
+        ident, record = described.get((peer, holder), (holder, None))
+        grouped.setdefault((peer, ident), []).append(
+            Interface(holder, ifname, attachment, _network(attachment, record))
+        )
     waiting = {item.container for item in status.attachments if item.waits_for not in ("", NOT_IN_HISTORY)}
     containers = []
     for (peer, _), interfaces in grouped.items():
@@ -134,3 +137,18 @@ def attached_containers(
             AttachedContainer(peer, names.name_of(peer, holder), state, project, service, tuple(interfaces))
         )
     return containers
+
+
+def _is_missed(host: PeerStatus, facts: FactIndex) -> bool:
+    """Return whether an unreachable host has containers, or is permanent and has not left with `weave reset`."""
+    has_left = facts.get(host.peer, home_key(), HomeRecord) is None
+    return bool(facts.of(host.peer, AttachmentRecord)) or not (host.is_ephemeral or has_left)
+
+
+def _network(attachment: AttachmentRecord, container: ContainerRecord | None) -> str:
+    if attachment.network or container is None:
+        return attachment.network or DOCKER_NETWORK
+    entries = (text.rpartition(" ") for text in container.networks)
+    return next(
+        (name for name, _, cidr in entries if cidr in attachment.addresses), container.network or DOCKER_NETWORK
+    )

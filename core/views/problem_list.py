@@ -98,6 +98,7 @@ def _with_unreachable_hosts(problems: Iterable[ReportedProblem], lost: Mapping[s
             yield problem
     for peer, name in left.items():
         text, advice = f"{name} is unreachable", "check that it is up, and run 'weave doctor' there"
+        advice += "; if it is gone for good, use 'weave rmpeer'"
         yield ReportedProblem(WARNING, "peers", text, advice, peer, kind=Problem.PEER_UNREACHABLE, subject=name)
 
 
@@ -172,6 +173,9 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
         return
     causes = causes or [Problem.NOT_PROBED if is_probing else Problem.TRANSPORT_DISABLED]
     advice = advice_for(causes, _host(line), status.config.port)
+    if line.state != "established" and Problem.SLEEVE_BLOCKED in causes:
+        # Nothing arrives at all, so the reasons why a faster transport is not used are beside the point.
+        advice = f"allow {ports_text(status.config.port)} between the hosts, in both directions"
     yield ReportedProblem(verdict, "peers", text, advice, line.peer, code=causes[0], subject=name)
 
 

@@ -97,7 +97,7 @@ def _projects_on_unnamed_networks(facts: FactIndex) -> Collection[str]:
 
 
 def _bridge_advice(bridge: str, members: Members) -> str:
-    create = f"docker network create -d weavenet {shlex.quote(bridge)}"
+    create = f"docker network create -d weavenet --ipam-driver null {shlex.quote(bridge)}"
     advice = f"stop its containers, remove it, run '{create}', and recreate them"
     if any(record.project for _, record in members):
         advice = f"run 'weave compose-up' in the project's directory on each host; if the network is external, {advice}"

@@ -9,7 +9,7 @@ from core.containers.description import READY
 from core.containers.index import all_containers
 from core.facts.index import FactIndex
 from core.types import PeerName
-from core.views.containers import COMPLETED, AttachedContainer, container_state, network_of
+from core.views.containers import COMPLETED, AttachedContainer, container_state
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ def compose_services(
     """Return the services by project and name. The arguments are from `core.views.containers`. O(containers)."""
     by_holder = {(item.peer, holder): item for item in attached for holder in item.holders}
     network_at = {
-        (item.peer, cidr): network_of(interface.record)
+        (item.peer, cidr): interface.network
         for item in by_holder.values()
         for interface in item.interfaces
         for cidr in interface.record.addresses

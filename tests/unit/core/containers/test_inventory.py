@@ -119,3 +119,11 @@ def test_lookup_can_be_limited_to_a_project(host: DockerHost) -> None:
     host.describe("a", project="blog")
     a = host.attach("a", "web")
     assert [host.command(NameLookup("web", project=project)) for project in ("blog", "shop")] == [a, ""]
+
+
+@pytest.mark.parametrize("networks", [["weave"], ["mine"], ["mine", "weave"]])
+def test_container_is_listed_with_the_names_of_its_docker_networks(host: DockerHost, networks: list[str]) -> None:
+    endpoints = (host.plug(f"endpoint-{n}", f"10.32.0.{n}/24", name) for n, name in enumerate(networks, 1))
+    host.describe("a", is_member=True, endpoints=tuple(endpoints))
+    (me,) = hosts(host.replica.describe(Instant(0, 0)), host.replica.facts)
+    assert me["Containers"][0]["Networks"] == networks

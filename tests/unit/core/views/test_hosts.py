@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from core.facts.keys import link_key, peer_key
+from core.facts.keys import ephemeral_key, home_key, link_key, peer_key
 from core.facts.removed_peers import retire
-from core.facts.types import LinkRecord, PeerRecord, gone, put
+from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, PeerRecord, gone, put
 from core.views.hosts import Item, hosts, projects
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
@@ -22,14 +22,25 @@ def test_this_host_comes_first_and_a_relayed_host_names_its_next_hop() -> None:
     assert rows == [("zoe", "this host", ""), ("bob", "connected", ""), ("cat", "connected", "bob")]
 
 
-def test_unreachable_host_without_address_ranges_is_listed_only_for_its_containers() -> None:
+def test_idle_unreachable_host_is_listed_unless_it_was_removed_or_has_left() -> None:
     sample = Hosts()
+    sample.publish(BOB, gone(link_key(CAT), LinkRecord))
+    assert listed(sample)["cat"]["State"] == "not connected"
+    sample.publish(ANN, retire(past_of(sample).context, CAT, ()))
+    assert "cat" not in listed(sample)
+    sample.publish(CAT, gone(link_key(BOB), LinkRecord))
+    assert "cat" in listed(sample), "it has been back since its removal"
+    sample.publish(CAT, gone(home_key(), HomeRecord))
+    assert "cat" not in listed(sample)
+
+
+def test_unreachable_ephemeral_host_is_listed_only_for_its_containers() -> None:
+    sample = Hosts()
+    sample.publish(CAT, put(ephemeral_key(), EphemeralRecord(600_000, "0.1.0")))
     sample.publish(BOB, gone(link_key(CAT), LinkRecord))
     assert "cat" not in listed(sample)
     sample.attach(CAT, "db", "10.32.0.200")
     assert listed(sample)["cat"]["State"] == "not connected"
-    sample.publish(ANN, retire(past_of(sample).context, CAT, ()))
-    assert "cat" not in listed(sample)
 
 
 def test_containers_of_an_unreachable_host_are_unreachable_and_do_not_count_as_ready() -> None:

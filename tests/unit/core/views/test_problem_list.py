@@ -152,3 +152,9 @@ def test_wrong_password_is_forgotten_once_that_host_has_connected() -> None:
     connect(2)
     host.hears(2, hello(HIGH))
     assert failures() == []
+
+
+def test_advice_for_a_silent_host_is_not_about_speed() -> None:
+    silent = link("", "why", Problem.ESP_UNSUPPORTED, Problem.SLEEVE_BLOCKED, Problem.STREAM_FAILED)
+    (problem,) = list_problems(status_with(silent))
+    assert problem.advice == "allow TCP 6783, UDP 6783 and UDP 6784 between the hosts, in both directions"
