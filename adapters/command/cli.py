@@ -33,6 +33,14 @@ REMOVED = (
     *("run", "start", "restart", "launch-plugin", "stop-plugin"),
     *("launch-proxy", "stop-proxy", "launch-router", "stop-router"),
 )
+EQUIVALENTS = {
+    "up": "'weave launch --secure' starts a network, and 'weave compose-up' a Compose project.",
+    "down": "'weave stop' stops the agent, and 'weave reset' leaves the network.",
+    "join": "To join a network, run the command that 'weave token' prints on a member.",
+    "ping": "'weave why CLIENT SERVER:PORT' checks the path between containers, and 'weave ls' shows all hosts.",
+    "logs": "The agent logs to 'journalctl -u weave', or without systemd to /var/run/weave/weave.log.",
+}
+"""The hints for commands that similar tools have."""
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -140,7 +148,8 @@ def _unknown(verb: str) -> int:
 
     print_stderr(f"Unknown weave command '{printable(verb)}'")
     suggestion = closest(verb, COMMANDS)
-    print(f"Did you mean 'weave {suggestion}'? " if suggestion else "", "See 'weave help'.", sep="", file=sys.stderr)
+    hint = EQUIVALENTS.get(verb) or (f"Did you mean 'weave {suggestion}'?" if suggestion else "")
+    print_stderr(f"{hint} See 'weave help'.".lstrip())
     return 1
 
 

@@ -27,7 +27,7 @@ def overview() -> str:
             "Usage: weave <command> [<argument> ...]\n",
             "weave connects containers on many hosts into one network.\n",
             *groups,
-            "Get started:        weave launch --secure; docker run --net=weave ...\n"
+            "Get started:        weave launch --secure; weave compose-up, or docker run --net=weave ...\n"
             "Help on a command:  weave help <command>\n",
         )
     )

@@ -44,7 +44,7 @@ def run_program(action: Callable[[], int]) -> int:
         if os.geteuid() == 0:
             raise
         # Any code that reads the host's state can be the first to notice a forgotten sudo.
-        print_stderr(f"weave must be run as 'root': {error.filename or 'this command'} is for root only")
+        print_stderr(f"weave must be run as 'root': {error.filename or 'this command'} is for root only{sudo_hint()}")
         return 1
     except OSError as error:
         if error.errno != errno.ENOSPC:
@@ -84,6 +84,11 @@ def sudo() -> str:
     return "sudo " if os.environ.get("SUDO_USER") else ""
 
 
+def sudo_hint() -> str:
+    """Return the end of a message about missing privileges. Scripts get Weave Net's message unchanged."""
+    return "; repeat the command with sudo" if is_terminal() else ""
+
+
 def show(text: str) -> None:
     """Print a result: unchanged to scripts, without control characters to a terminal."""
     print(sanitize_for_terminal(text) if is_terminal() else text, end="")
@@ -103,7 +108,7 @@ def warn(text: str) -> None:
 def ensure_root() -> None:
     """Raise Failure unless we are root."""
     if os.geteuid() != 0:
-        raise Failure("weave must be run as 'root' when run locally")
+        raise Failure(f"weave must be run as 'root'{sudo_hint() or ' when run locally'}")
 
 
 def protect_files() -> None:

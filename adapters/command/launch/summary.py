@@ -45,6 +45,7 @@ def greeting(settings: Settings, join_line: str) -> str:
         lines.append(f"To encrypt: 'weave stop' on all hosts, then 'weave launch {token.SECURE}' on the first.")
     plugin = settings.of(PluginOptions)
     if plugin is not None and plugin.network:
+        lines += ["", "To run a Compose project on the network, run 'weave compose-up' in its directory."]
         start = f"docker run -d --net={DOCKER_NETWORK} --name web nginx"
     elif settings.proxy is not None and settings.proxy.listen:
         start = f"docker $({sudo()}weave config) run -d --name web nginx"

@@ -216,3 +216,8 @@ def test_control_characters_are_replaced_only_on_a_terminal(
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert main(["report"]) == 0
     assert capsys.readouterr().out == "büro\t?[31mred?\nnext\n"
+
+
+def test_command_of_a_similar_tool_gets_its_equivalent(capfd: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["logs"]) == 1
+    assert "'journalctl -u weave'" in capfd.readouterr().err
