@@ -59,7 +59,7 @@ rm -rf "$root"
 mv "$root.new" "$root"
 command=/usr/local/lib/weavenet/weave
 ln -sf "$root/usr/bin/weave" $command
-next="'weave launch', or 'weave upgrade' if an agent is running"
+next="'weave launch --secure' or a join command, or 'weave upgrade' if an agent is running"
 # Weave Net's script stays in force until `weave import` replaces it with a link.
 if head -qc 4096 /usr/local/sbin/weave /usr/local/bin/weave /usr/sbin/weave /usr/bin/weave 2>/dev/null |
     grep -q 'SCRIPT_VERSIO[N]='; then

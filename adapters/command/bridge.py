@@ -12,7 +12,7 @@ from pathlib import Path
 
 from adapters.command.arguments import Arguments
 from adapters.command.common import request_or_fail
-from adapters.shared.command_line import Failure, warn
+from adapters.shared.command_line import Failure, is_terminal, warn
 from core.defaults import BRIDGE, DOCKER_BRIDGE
 from core.health.guest_mtu import guest_mtu_finding
 
@@ -43,7 +43,9 @@ def type_of(devices: str) -> str:
     """Return `bridged_fastdp` or `bridge`; `devices` is /proc/net/dev. Raises: Failure when there is no bridge."""
     names = [line.partition(":")[0].strip() for line in devices.splitlines()]
     if BRIDGE not in names:
-        raise Failure(NO_BRIDGE)
+        raise Failure(
+            "Weave bridge not found; 'weave doctor' shows how to start the agent" if is_terminal() else NO_BRIDGE
+        )
     return "bridged_fastdp" if any(name.startswith("vxlan-") for name in names) else "bridge"
 
 

@@ -6,6 +6,7 @@ It reads the rules of iptables (both backends), nftables and firewalld, and chan
 from __future__ import annotations
 
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -48,6 +49,9 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
                     else "'weave expose' adds the rules it needs"
                 )
                 yield Finding(OK, "firewall", f"{problem}; {remedy}")
+    if bridge not in (name for _, name in socket.if_nameindex()):
+        # The launch that creates the bridge also appends its rule.
+        return
     for program in iptables_accept.missing(iptables_accept.within(bridge), iptables_accept.filtered_versions()):
         text = f"{program} drops broadcast and multicast between containers, because this host filters bridged traffic"
         advice = (

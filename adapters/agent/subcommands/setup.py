@@ -17,7 +17,9 @@ def setup(_args: list[str]) -> int:
     missing = host.lacking()
     if missing:
         raise Failure("\n".join(missing))
-    print("This host meets all requirements; there is nothing to download. Next: weave launch", file=sys.stderr)
+    print(
+        "This host meets all requirements; there is nothing to download. Next: weave launch --secure", file=sys.stderr
+    )
     return 0
 
 

@@ -19,6 +19,7 @@ from adapters.shared.command_line import Failure, is_terminal, print_stderr, war
 from adapters.shared.http_message import quoted
 from adapters.shared.join_token import LIFETIME_MAX_MS, SECRET_SIZE, Invitation
 from adapters.shared.last_launch import last_settings
+from adapters.shared.launch.advice import FIRST_LAUNCH, was_launched
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import SEPARATOR, fingerprints, stretched
 from adapters.shared.saved_config import Encryption, SavedConfig
@@ -30,6 +31,7 @@ NO_PASSWORD = (
     "this host has no join token, because it has no password; the next host joins with 'weave launch THIS_HOST'. To "
     "create an encrypted network, use 'weave launch --secure'"
 )
+NOT_LAUNCHED = f"this host has no join token, because it was never launched; {FIRST_LAUNCH}"
 NOT_SAVED = (
     "this host has no join token, because it was given only the password; launch the next host with the same "
     "password, or save a token here with 'weave set-password --join TOKEN'"
@@ -64,7 +66,7 @@ def token_command(args: list[str]) -> str:
         actual = running_agent.key_fingerprints()
         password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
     if not password:
-        raise Failure(_why_no_token(saved))
+        raise Failure(_why_no_token(saved) if was_launched(settings.data) else NOT_LAUNCHED)
     if host_keys.is_locked(settings.data):
         warn("the network is locked, so this token admits no new host; use 'weave invite'")
     return _join_line(settings, saved, token.token_for(settings, password, address))

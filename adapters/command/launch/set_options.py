@@ -30,6 +30,7 @@ from adapters.shared.command_line import Failure, print_stderr, protect_files, w
 from adapters.shared.docker.client import DockerError
 from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.last_launch import data_directory, describe, unsaved_variables, with_detected
+from adapters.shared.launch.advice import FIRST_LAUNCH
 from adapters.shared.launch.arguments import CONTAINER, NO_RESTART, in_effect, resuming
 from adapters.shared.launch.changed_launch import Change, changed_launch, parse_change
 from adapters.shared.launch.inputs import Stored
@@ -91,7 +92,7 @@ def _current_launch(runtime: Path, saved: SavedConfig, data: Path, pid: int | No
     if saved.damage:
         raise Failure(f"{saved.damage}; run 'weave stop', then 'weave launch --resume' with all options")
     if pid is None and not (saved_config.exists(data) and systemd.is_installed(os.environ)):
-        raise Failure(f"this host has no saved options in {data}; pass the options to 'weave launch'")
+        raise Failure(f"this host has no saved options in {data}; {FIRST_LAUNCH}, with these options")
     # So far, the unit has had only the options of /etc/default/weave.
     return Launch([], [], {}, "/", has_key=False, resume=False)
 

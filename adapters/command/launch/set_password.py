@@ -15,7 +15,8 @@ from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_sta
 from adapters.shared import agent_process, host_keys, saved_config
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.join_token import Invitation
-from adapters.shared.last_launch import last_settings, record_data_directory
+from adapters.shared.last_launch import data_directory, last_settings, record_data_directory
+from adapters.shared.launch.advice import FIRST_LAUNCH, was_launched
 from adapters.shared.options.kubernetes import NODE
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
@@ -35,7 +36,10 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
     password = "" if password == NONE else password
     pid = agent_process.running_pid(runtime)
     if pid is None:
-        raise Failure(f"weave is not running here; 'weave launch --resume' also accepts {BOTH}")
+        resume = f"'weave launch --resume' also accepts {BOTH}"
+        raise Failure(
+            f"weave is not running here; {resume if was_launched(data_directory(os.environ)) else FIRST_LAUNCH}"
+        )
     if container.find(runtime) is not None:
         raise Failure(f"the agent runs in a container: run 'weave stop', then 'weave launch --resume' with {BOTH}")
     options = agent_process.last_options(runtime)

@@ -21,7 +21,8 @@ from adapters.shared import agent_process, etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import Failure, warn
-from adapters.shared.last_launch import last_settings
+from adapters.shared.last_launch import data_directory, last_settings
+from adapters.shared.launch.advice import launch_advice
 from adapters.shared.launch.arguments import NO_RESTART
 from adapters.shared.launch.gather import decide_or_fail
 from adapters.shared.launch.inputs import Inputs, RunningAgent, Starter, Stored, UnitInputs
@@ -70,7 +71,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     pid = agent_process.running_pid(runtime)
     if pid is None:
         raise Failure(
-            "weave is not running here, so there is nothing to replace; start it with 'weave launch --resume'"
+            f"weave is not running here, so there is nothing to replace; {launch_advice(data_directory(os.environ))}"
         )
     if container.find(runtime) is not None:
         text = "the agent runs in a container: load the new image with 'docker load', then run 'weave stop' and"

@@ -297,7 +297,7 @@ void begin(long *stack) {
     if (is_status && starts_with(value_of("\"cniVersion\"").data, "1.1.") && was_ready(runtime_directory)) exit_with(0);
     int fd = connect_to(runtime_directory);
     if (fd < 0 && is_netavark)
-        fail("", "the agent is not running on this host; start it with 'weave launch --resume'");
+        fail("", "the agent is not running on this host; 'weave doctor' shows how to start it");
     if (fd < 0)
         fail(is_status ? NOT_AVAILABLE : TRY_AGAIN, "the agent is not running on this host; see 'weave status'");
     /* The agent may reject a request before all of it has been sent, so a write error is ignored. */
