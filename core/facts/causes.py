@@ -50,6 +50,8 @@ class Mark(Enum):
     """The host leased it from a ring that it later abandoned for an older one, whose containers take precedence."""
     RENUMBERED = "renumbered"
     """It replaces a provisional address that was already in use. `Reason.text` names that address."""
+    REUSED = "reused"
+    """An ephemeral host has kept it from an exited container, because it was cut off from the other hosts."""
     ALIAS = "alias"
     """For a DNS record: an additional name of a container. Reverse lookups prefer names without this mark."""
     PROJECT = "project only"

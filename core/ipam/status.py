@@ -20,6 +20,7 @@ from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.ipam import slots
 from core.ipam.address_range import Universe, sizes_of
+from core.ipam.allocation import spare_addresses
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_allocations import Delay, PendingAllocation
@@ -40,7 +41,7 @@ WAITING = "waiting for IP(s) to become available"
 READY = "ready"
 CONFLICTS_SHOWN_MAX = 100
 """The maximum number of conflicts in a status. The first ones are enough to diagnose the cause."""
-UNLISTED = (slots.HOLDER,)
+UNLISTED = (slots.HOLDER, spare_addresses.HOLDER)
 """The holders whose leases are no container's address. Lists and counts of addresses omit them."""
 _UNLISTED_KEYS = tuple(f"{ADDRESS_PREFIX}{holder}/" for holder in UNLISTED)
 

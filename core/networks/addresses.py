@@ -4,7 +4,7 @@ No address is allocated twice as long as the ring gives no address to two hosts,
 
 - A host uses a slot only while it owns the slot's address in its current ring, and may allocate from that ring. A lease
   outlives ownership, as after `weave rmpeer` or a change of the range, and is then released once no local
-  container has an address of that slot.
+  container has an address of that slot. An ephemeral host that is cut off assigns only its `spare_addresses`.
 - A host skips the addresses of all attachments that it knows, which may stem from an earlier holder of its slot.
 - The attachment is written in the step in which its address is chosen. It is the only record of that address.
 
@@ -29,6 +29,7 @@ from core.facts.causes import Cause, Reason
 from core.facts.keys import address_key
 from core.facts.types import AddressRecord, MigrationRecord
 from core.health.diagnostic import ReportedProblem
+from core.ipam.allocation import spare_addresses
 from core.ipam.allocation.allocator import START_MS, Allocator
 from core.ipam.allocation.mode import Mode
 from core.ipam.allocation.pending_allocations import CATCHING_UP, Callback, PendingAllocation
@@ -85,7 +86,7 @@ class NetworkAddresses(Component):
         self._allocator = allocator
         self._zone = zone
         self._block = slot_block(context.config.universe)
-        self._claims = Claims(context)
+        self._claims = Claims(context, allocator.keep_spare)
         self._pending: dict[str, _Request] = {}
         """`Attachments` limits their number."""
         self._leasing: PendingAllocation | None = None
@@ -113,9 +114,10 @@ class NetworkAddresses(Component):
             if slots and key in self._pending and (result := self._choose(request, slots)):
                 self._pending.pop(key).callback(result)
                 self._claims.refresh()
-        if self._pending and (is_ready or self._allocator.mode is Mode.WAITING):
-            self._lease(is_further=is_ready)
-        elif is_ready and not slots and self._may_lease_early():
+        may_lease = is_ready and not self._allocator.is_suspended
+        if self._pending and (may_lease or self._allocator.mode is Mode.WAITING):
+            self._lease(is_further=may_lease)
+        elif may_lease and not slots and self._may_lease_early():
             # Containers go first, because an owner serves one request of a host at a time.
             if self._leasing is not None or not self._allocator.waiting:
                 self._lease(is_further=True)
@@ -168,10 +170,10 @@ class NetworkAddresses(Component):
         """Return the slots that this host may allocate from; None while it must not allocate at all."""
         allocator = self._allocator
         is_needed = self._pending or allocator.held(HOLDER) or self._context.config.has_plugin
-        if not is_needed or allocator.mode is not Mode.ACTIVE:
+        if not is_needed or allocator.mode not in (Mode.ACTIVE, Mode.CUT_OFF):
             return None
         space, block = allocator.space, self._block
-        assert space is not None, "the allocator is active"
+        assert space is not None, "both modes may use the ring"
         usable = []
         for slot in allocator.held(HOLDER):
             if slot.subnet == block and space.owns(slot.address):
@@ -205,8 +207,12 @@ class NetworkAddresses(Component):
         if request.position > len(slots) * SLOT_SIZE and not self._is_due(request):
             return None
         addresses = map(Address, self._by_preference(request.position, slots, subnet))
-        address = next((address for address in addresses if not self._claims.is_used(address)), None)
+        address = next(filter(self._is_available, addresses), None)
         return None if address is None else (Cidr(address, subnet.prefix),)
+
+    def _is_available(self, address: Address) -> bool:
+        may_assign = not self._allocator.is_suspended or self._allocator.leases.at(address) == spare_addresses.HOLDER
+        return may_assign and not self._claims.is_used(address)
 
     def _by_preference(self, position: int, slots: list[Address], subnet: Subnet) -> list[int]:
         if not position:

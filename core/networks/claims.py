@@ -10,7 +10,7 @@ The claims of removed and revoked hosts do not count, but their addresses are ne
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple, TypeVar
 
 from core.context import Context
@@ -41,8 +41,10 @@ class Claim(NamedTuple):
 class Claims:
     """The attachments on named networks, and all others in their range. A changed attachment costs O(1)."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, released: Callable[[Cidr], None]) -> None:
+        """`released` is called with the address of each local attachment on a named network that has been removed."""
         self._context = context
+        self._released = released
         self.range = subnet_of(context.config.network_range)
         self._changed_keys = context.facts.watch_keys((AttachmentRecord,))
         self._by_fact: dict[tuple[PeerName, str], tuple[Claim, ...]] = {}
@@ -56,9 +58,12 @@ class Claims:
         """Process the attachments that have changed."""
         for peer, keys in self._changed_keys.items():
             for key in keys:
+                record = self._context.facts.get(peer, key, AttachmentRecord)
                 for claim in self._by_fact.pop((peer, key), ()):
                     self._remove(claim)
-                if record := self._context.facts.get(peer, key, AttachmentRecord):
+                    if record is None and claim.network and peer == self._context.me:
+                        self._released(claim.cidr)
+                if record is not None:
                     self._add(peer, key, record)
         self._changed_keys.clear()
 

@@ -15,6 +15,7 @@ from functools import partial
 from core.component import Component
 from core.config import WEAVE_NET
 from core.context import Context
+from core.defaults import DOCKER_IDENT_PREFIX
 from core.events import AddressesProbed, ContainerGone, HandBack, Leave, Prime, RemovePeers, RequestCancelled, Started
 from core.facts.causes import Cause, Reason
 from core.facts.keys import home_key, takeover_key
@@ -22,7 +23,7 @@ from core.facts.removed_peers import Position
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, TakeoverRecord, gone
 from core.ipam import slots
 from core.ipam.address_range import IPAM_DISABLED, unusable_subnet_reason
-from core.ipam.allocation import delayed_release, duplicate_address_detection, outside_waits, recovery
+from core.ipam.allocation import delayed_release, duplicate_address_detection, outside_waits, recovery, spare_addresses
 from core.ipam.allocation.delayed_release import DelayedRelease, unattached
 from core.ipam.allocation.duplicate_address_detection import DuplicateAddressDetection
 from core.ipam.allocation.leases import Leases, is_ident
@@ -317,11 +318,18 @@ class Allocator(Component):
     def release(self, ident: str, addresses: tuple[Cidr, ...]) -> None:
         """Release addresses at once; those that the ident does not hold are ignored."""
         held = [cidr.address for cidr in self.leases.of(ident)]
-        given_back = [cidr.address for cidr in addresses if cidr.address in held]
-        for address in given_back:
-            self.leases.drop(ident, address)
+        given_back = [cidr for cidr in addresses if cidr.address in held]
+        for cidr in given_back:
+            self.leases.drop(ident, cidr.address)
+            if ident.startswith(DOCKER_IDENT_PREFIX):
+                self.keep_spare(cidr)
         if given_back:
             self._serve_pending()
+
+    def keep_spare(self, cidr: Cidr) -> None:
+        """Keep the address of a removed endpoint if its container may have to restart while this host is cut off."""
+        if self._is_lease_unrenewed and self._may.accept_requests:
+            spare_addresses.keep(self._context, self.leases, cidr)
 
     def release_unattached(self, ident: str) -> tuple[Cidr, ...]:
         """Release the addresses of an ident that are on no interface; return them."""
@@ -396,6 +404,8 @@ class Allocator(Component):
     def facts_changed(self) -> None:
         """React to changes of facts or of reachability. Cheap when none matters here."""
         self._nested.refresh()
+        if (spares := self.held(spare_addresses.HOLDER)) and not self._is_lease_unrenewed:
+            self.release(spare_addresses.HOLDER, spares)
         if not self._has_resumed_releases and self._has_recovered:
             # This needs no ring: addresses that an earlier launch assigned from another range are released, too.
             self._has_resumed_releases = True
@@ -545,6 +555,8 @@ class Allocator(Component):
         unsettled: OrderedSet[str] = OrderedSet()
         shortages: Shortages = {}
         for allocation in tuple(self._pending.values()):
+            if not self._is_shutting_down:
+                spare_addresses.reuse(self.leases, parts.space, allocation)
             is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
             if (
                 is_behind_claim
@@ -603,12 +615,13 @@ class Allocator(Component):
         )
 
     def _reclaim_unused(self, address: Address) -> None:
-        """Release a specifically requested address if only an exited container or an unused slot reserves it."""
+        """Release a specifically requested address if it is an unused slot, or only kept for a restart."""
         holder = self.leases.at(address)
         if holder is None or self.is_waiting(holder):
             return
         is_unused_slot = holder == slots.HOLDER and not slots.has_containers(self._context, address)
-        if is_unused_slot or self._delayed_release.is_held_for_restart(holder, address):
+        is_unused = self._may.assign and (is_unused_slot or holder == spare_addresses.HOLDER)
+        if is_unused or self._delayed_release.is_held_for_restart(holder, address):
             self.leases.drop(holder, address)
 
     def _record_leases(self, allocation: PendingAllocation, cidrs: tuple[Cidr, ...]) -> None:
@@ -692,6 +705,11 @@ class Allocator(Component):
     @property
     def _is_cut_off(self) -> bool:
         return self._allowed_until_ms is not None and self._context.at.mono_ms >= self._allowed_until_ms
+
+    @property
+    def _is_lease_unrenewed(self) -> bool:
+        left_ms = max(0, self._context.config.ephemeral_ms // 2 - spare_addresses.UNRENEWED_MS)
+        return self._allowed_until_ms is not None and self._context.at.mono_ms + left_ms >= self._allowed_until_ms
 
     @property
     def _has_recovered(self) -> bool:
