@@ -94,7 +94,8 @@ class NetworkAddresses(Component):
 
     def wait_for(self, key: str, network: str, callback: Callback, position: int = 0) -> None:
         """Call back once with an address or an error, now or later. The callback must write the attachment."""
-        if problem := self._unusable_reason():
+        self._claims.refresh()
+        if problem := self._unusable_reason(network):
             callback(problem)
             return
         position = position if 0 < position <= POSITION_MAX else 0
@@ -145,16 +146,20 @@ class NetworkAddresses(Component):
     def _is_due(self, request: _Request) -> bool:
         return self._context.at.mono_ms >= request.since_ms + PATIENCE_MS
 
-    def _unusable_reason(self) -> str:
+    def _unusable_reason(self, network: str) -> str:
         universe, whole = self._context.config.universe, self._claims.range
         if universe is None or self._block is None:
             return (
                 f"the driver weavenet needs an IPv4 --ipalloc-range of /{RANGE_PREFIX_MAX} or larger, but this host "
                 f"has {universe or 'none'}: change it on all hosts with 'weave set --ipalloc-range'"
             )
-        if any(overlaps(part, whole) for part in universe.parts):
+        if self._overlaps_ring(whole) and not self._claims.has_network(network):
             return f"--network-range {whole} overlaps --ipalloc-range {universe}: {SAME_RANGE}, outside of it"
         return ""
+
+    def _overlaps_ring(self, subnet: Subnet) -> bool:
+        universe = self._context.config.universe
+        return universe is not None and any(overlaps(part, subnet) for part in universe.parts)
 
     def _may_lease_early(self) -> bool:
         config, facts, space = self._context.config, self._context.facts, self._allocator.space
@@ -199,10 +204,10 @@ class NetworkAddresses(Component):
                 f"{whole.size // SUBNET_SIZE} networks with containers, fewer if you have assigned its addresses "
                 f"manually; stop a project, or {SAME_RANGE}, a larger one"
             )
-        if subnet.prefix != NETWORK_PREFIX or subnet.lo not in whole:
+        if subnet.prefix != NETWORK_PREFIX or self._overlaps_ring(subnet):
             return (
-                f"the network {network} has the subnet {subnet}, which is outside this host's --network-range {whole}: "
-                f"{SAME_RANGE}, and stop the network's containers that were started with another one"
+                f"the network {network} has the subnet {subnet}, which is not a /{NETWORK_PREFIX} outside this host's "
+                f"--ipalloc-range: {SAME_RANGE}, and stop the network's containers that were started with another one"
             )
         if request.position > len(slots) * SLOT_SIZE and not self._is_due(request):
             return None

@@ -3,6 +3,7 @@
 A network has no fact of its own. Each attachment claims its subnet for its network, so a network exists, and keeps its
 subnet, for as long as it has a container. A new network takes the first unclaimed subnet from the hash of its name
 onwards, so hosts that cannot reach each other choose the same one unless two names collide (`core.networks.conflicts`).
+`--network-range` applies only to new networks.
 
 The claims of removed and revoked hosts do not count, but their addresses are never allocated while they are known.
 """
@@ -32,7 +33,7 @@ class Claim(NamedTuple):
     peer: PeerName
     holder: str
     network: str
-    """Empty for an interface that is on no named network, but whose subnet overlaps their range."""
+    """Empty for an interface that is on no named network, but whose subnet may overlap one."""
     cidr: Cidr
     at_ms: int
     """When it was attached, on its host's wall clock."""
@@ -71,6 +72,10 @@ class Claims:
         """Return whether any known attachment has an address."""
         return address in self._by_address
 
+    def has_network(self, network: str) -> bool:
+        """Return whether any known attachment is on a network."""
+        return network in self._by_network
+
     def subnet_for(self, network: str) -> Subnet | None:
         """Return the subnet for a new container of a network; None if the range is full. O(its containers).
 
@@ -100,7 +105,12 @@ class Claims:
 
     def _add(self, peer: PeerName, key: str, record: AttachmentRecord) -> None:
         holder = read_attachment_key(key)[0]
-        cidrs = (cidr for cidr in map(cidr_of, record.addresses) if record.network or overlaps(cidr.subnet, self.range))
+        # Any subnet of a network's size may be that of a network from an earlier range.
+        cidrs = (
+            cidr
+            for cidr in map(cidr_of, record.addresses)
+            if record.network or cidr.prefix == NETWORK_PREFIX or overlaps(cidr.subnet, self.range)
+        )
         claims = tuple(OrderedSet(Claim(peer, holder, record.network, cidr, record.at_ms) for cidr in cidrs))
         if claims:
             self._by_fact[peer, key] = claims

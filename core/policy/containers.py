@@ -63,7 +63,7 @@ class Containers:
                         interfaces[key] = record
                         # For a host without such containers, the range may be an ordinary external network.
                         if record.network and peer == self._context.me:
-                            self._tables.add_network(subnet_of(self._context.config.network_range))
+                            self._add_networks(record)
                 if container:
                     changed.add((peer, container))
         self._changed_keys.clear()
@@ -75,6 +75,14 @@ class Containers:
     def interfaces_of(self, container: WorkloadId) -> tuple[AttachmentId, ...]:
         """Return a container's interfaces, including those that do not exist in the kernel yet."""
         return tuple(map(read_attachment_key, self._attachments.get(container, ())))
+
+    def _add_networks(self, record: AttachmentRecord) -> None:
+        """Add the range of the named networks, and the subnet that a network has kept from an earlier range."""
+        whole = subnet_of(self._context.config.network_range)
+        self._tables.add_network(whole)
+        for cidr in map(cidr_of, record.addresses):
+            if cidr.address not in whole:
+                self._tables.add_network(cidr.subnet)
 
     def _workload(self, container: WorkloadId) -> Workload | None:
         interfaces = self._attachments.get(container)
