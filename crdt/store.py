@@ -159,11 +159,15 @@ class Store:
                 self._pool.add(new)
         self._set(old, new)
         changed = delta.facts
-        if changed and changed[0].seq <= held:
-            changed = tuple(fact for fact in changed if fact.seq > held)
         removed: tuple[str, ...] = ()
         if delta.since == 0 and old is not None:
+            # A writer that was restored from a backup has other facts under the numbers that are held.
+            changed = tuple(
+                fact for fact in changed if fact.seq > held or new.get(fact.key) not in (None, old.get(fact.key))
+            )
             removed = tuple(key for key in old.live_keys() if new.get(key) is None)
+        elif changed and changed[0].seq <= held:
+            changed = tuple(fact for fact in changed if fact.seq > held)
         return Joined(origin, changed, removed)
 
     def delta_for(self, origin: Origin, known: int) -> Delta:

@@ -116,3 +116,15 @@ def test_equivocation_is_detected_in_stores_that_share_a_pool() -> None:
     assert isinstance(two.join(conflicting), Joined), "the second store has not seen the original delta"
     assert one.join(conflicting) == Equivocation(A, 1)
     assert one.stream(A) == writer.stream(A)
+
+
+def test_stream_of_a_restored_writer_reports_every_fact_that_differs() -> None:
+    writer, reader = Store(), Store()
+    writer.write(A, [put("same"), put("reverted")])
+    restored = writer.copy()
+    writer.write(A, [put("reverted", b"y"), put("lost")])
+    reader.join(writer.delta_for(A, 0))
+    restored.write(A, [put("one"), put("two"), put("three")])
+    outcome = reader.join(restored.delta_for(A, 0))
+    assert [fact.key for fact in outcome.changed] == ["reverted", "one", "two", "three"]
+    assert outcome.removed == ("lost",)
