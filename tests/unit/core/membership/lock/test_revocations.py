@@ -11,7 +11,7 @@ from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, Polic
 from core.membership.lock import confirmations
 from core.membership.lock.alarms import new_key_advice
 from core.membership.lock.later_changes import LaterChanges
-from core.membership.lock.saved_state import REVOKED, REVOKED_AT
+from core.membership.lock.saved_state import ACKNOWLEDGED, REVOKED, REVOKED_AT
 from core.types import PeerName
 from crdt.fact import Change
 from tests.unit.core.membership.lock.keyed_host import KeyedHost, with_members
@@ -102,3 +102,10 @@ def test_removal_advises_to_cancel_the_invitation_with_which_the_host_could_rejo
     host.receive(LOW, put(host_key_key(), HostKeyRecord("key-1", "1", saved)))
     advice = host.replica._lock_commands.removal_advice(LOW)
     assert ("weave revoke" in advice, "weave invite --cancel invited" in advice) == (True, bool(saved))
+
+
+def test_revoked_host_cannot_acknowledge_its_own_changes() -> None:
+    host = with_members(LOW, HIGH)
+    revoke(host, LOW)
+    host.receive(LOW, POLICY_REMOVAL, put(access_key(ACKNOWLEDGED, f"1/1000/key-1/{LOW}"), AccessRecord()), link=2)
+    assert list(later_changes(host)) == [LOW]
