@@ -30,6 +30,7 @@ from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.ipam.allocation.allocator import Allocator
 from core.log_level import LogLevel
+from core.membership.lost_records import LostRecords
 from core.mesh.mesh import Mesh
 from core.persistence.pending_writes import PendingWrites
 from core.persistence.previous_incarnations import ADOPTED, previous_facts, previous_incarnations
@@ -61,6 +62,7 @@ class Incarnations(Component):
         self._attachments = attachments
         self._names = names
         self._workloads = workloads
+        self._lost_records = LostRecords(context)
         self._journal_seq = pending_writes.own.head.seq
         """Our facts up to this sequence number come from the journal. Later ones were written in this run."""
         self._rollbacks = 0
@@ -83,7 +85,8 @@ class Incarnations(Component):
         return self._context.in_sync and self.is_settled
 
     def problems(self) -> Iterator[ReportedProblem]:
-        """Yield an alarm if another host seems to use our peer name."""
+        """Yield an alarm if another host seems to use our peer name, and the records that hosts have lost."""
+        yield from self._lost_records.problems()
         if self._rollbacks >= ROLLBACKS_SUSPECT:
             yield alarm(
                 Problem.NAME_IN_USE,
@@ -126,6 +129,13 @@ class Incarnations(Component):
         self._mesh.new_incarnation()
 
     def facts_changed(self) -> None:
+        """Republish the facts that this host or another one has lost."""
+        while self._mesh.gossip.discarded:
+            self._lost_records.discarded(self._mesh.gossip.discarded.pop())
+        self._lost_records.facts_changed()
+        self._adopt()
+
+    def _adopt(self) -> None:
         """Republish the facts of previous incarnations once this host is in sync and has therefore received them."""
         context = self._context
         previous = previous_incarnations(context) if context.in_sync else ()

@@ -122,6 +122,7 @@ class PolicyRegistry:
         self._changed_keys.clear()
         stale, self._stale = self._stale, OrderedSet()
         for key in stale:
+            self._drop_republished(key)
             changed = self._update(key)
             self._changed.add_all(changed)
             self.revision += len(changed)
@@ -136,16 +137,25 @@ class PolicyRegistry:
         """Drop a revision whose fact has disappeared, unless it is the effective one.
 
         Policies are removed by tombstones. If a fact simply disappears, its writer has lost its journal and will
-        publish it again, or was purged after another host had copied it.
+        publish it again, or another host has copied it (`core.membership.lost_records`, `core.membership.purge`).
         """
         record = self._records.get(key, {}).get(peer)
         if record is None:
             return
-        if record.document and record is self.newest(key, record.cluster) and not self._context.is_purged(peer):
+        # A tombstone also disappears when its writer discards it for its age.
+        is_awaited = record.document or len(self._context.store.incarnations(peer)) > 1
+        if is_awaited and record is self.newest(key, record.cluster) and not self._context.is_purged(peer):
             return
         del self._records[key][peer]
         if not self._records[key]:
             del self._records[key]
+
+    def _drop_republished(self, key: str) -> None:
+        """Drop a revision without a fact once another host has published it, so that all hosts break ties alike."""
+        records = self._records.get(key, {})
+        for peer in [peer for peer in records if self._context.facts.get(peer, key, PolicyRecord) is None]:
+            if any(record == records[peer] for writer, record in records.items() if writer != peer):
+                del records[peer]
 
     def newest(self, key: str, cluster: str) -> PolicyRecord | None:
         """Return the highest revision in a cluster that is known as a fact, which may be a removal; without a cluster,

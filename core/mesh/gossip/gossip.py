@@ -48,7 +48,8 @@ from core.protocol.wire import HEADS_MAX
 from core.types import LinkId, PeerName
 from crdt.digest import bucket_of
 from crdt.fact import SEQ_MAX, Delta, Origin, size_of
-from crdt.store import Corrupt, Equivocation, Gap, Joined
+from crdt.store import Corrupt, Equivocation, Gap, Joined, JoinResult
+from crdt.stream import Stream
 
 ANNOUNCE = "mesh/announce"
 RELAY = "mesh/late-relay"
@@ -105,6 +106,8 @@ class Gossip(Component):
         """Whether this host has everything that one neighbour had when their session came up."""
         self.rolled_back_to: int | None = None
         """The incarnation of this host of which others hold more than it does; None if there is none."""
+        self.discarded: list[Stream] = []
+        """The streams that the current event has replaced or superseded; `core.membership.incarnations` takes them."""
 
     def problems(self) -> tuple[ReportedProblem, ...]:
         """Return alarms about received messages that no correct peer could have sent."""
@@ -411,7 +414,7 @@ class Gossip(Component):
                 retries.append((origin, next_link))
             if origin.peer == me and self._is_own_stream(origin, delta.head.seq):
                 continue
-            result = self._context.learn(delta)
+            result = self._learn(delta)
             match result:
                 case Joined(_, _, removed):
                     if removed:
@@ -439,6 +442,14 @@ class Gossip(Component):
         self._request_from_others(retries)
         self._check_caught_up(link)
         return None
+
+    def _learn(self, delta: Delta) -> JoinResult:
+        store = self._context.store
+        origins = store.incarnations(delta.origin.peer)
+        before = [store.stream(origin) for origin in origins if origin != delta.origin or not delta.since]
+        result = self._context.learn(delta)
+        self.discarded += (old for old in before if old is not None and store.stream(old.origin) is not old)
+        return result
 
     def _check_caught_up(self, link: LinkId) -> None:
         to_catch_up = self._to_catch_up.get(link)
