@@ -52,6 +52,7 @@ from core.ipam.removal import decommission, hand_back, takeover
 from core.ipam.removal.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.removal.hand_back import HandBacks
 from core.ipam.removal.takeover import RemovalAdvice, Takeover
+from core.ipam.removal.without_ring import has_no_ring, remove_without_ring
 from core.ipam.ring import bootstrap, space_requests
 from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.owned_ranges import Space
@@ -179,6 +180,8 @@ class Allocator(Component):
         """Take over the addresses of dead peers."""
         if WEAVE_NET in command.peers:
             self._context.refuse(request, f"{WEAVE_NET} cannot be removed: {STILL_ON_WEAVE_NET}")
+        elif self.ring is None and has_no_ring(self._context):
+            remove_without_ring(self._context, request, command.peers, self.removal_advice)
         else:
             self.take_over(request, command.peers, force=command.force)
 
