@@ -264,8 +264,11 @@ class NetworkAddresses(Component):
             return allocator.suspension if is_late or context.at.mono_ms >= context.started_ms + START_MS else ""
         delay, held = allocator.delay(LEASE), len(self._usable_slots() or ())
         if delay.obstacle not in STUCK:
-            why = f"this host cannot allocate an address on the network {network} yet: {delay.why or CATCHING_UP.why}"
-            return f"{why}; see 'weave status connections', then try again" if is_late else ""
+            why = delay.why or CATCHING_UP.why
+            if delay.obstacle is Obstacle.NO_RING and len(context.network.reached) <= 1:
+                why = "it has not reached any other host; check that its peers are up and that their ports are open"
+            text = f"this host cannot allocate an address on the network {network} yet: {why}; see 'weave doctor'"
+            return text if is_late else ""
         need = "this host needs a first slot of addresses for networks of the driver weavenet"
         if held:
             need = f"this host has used its {held * SLOT_SIZE} addresses in the network {network}, and needs a new slot"

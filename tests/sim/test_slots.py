@@ -138,6 +138,7 @@ def test_a_duplicate_address_is_blamed_on_the_newer_container() -> None:
     network = Network(hosts=hosts, allow=("two-rings",))
     network.perform(Split((A,)))
     for host in (B, A):
+        network.world.hosts[host].clock.skew_us = 0
         network.start(host, SHOP)
     network.perform(Heal())
     network.wait(30_000)
@@ -148,7 +149,7 @@ def test_a_request_without_a_ring_is_refused_before_the_timeout_of_the_plugin() 
     network = Network(hosts=(replace(SERVER, starts=False), HOME), ring="consensus")
     network.perform(StartPluginContainer(B, "web", network=SHOP))
     network.wait(19_500)
-    assert "have not yet agreed" in network.refusal(B)
+    assert "has not reached any other host" in network.refusal(B)
 
 
 def test_a_host_allocates_nothing_before_it_has_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
