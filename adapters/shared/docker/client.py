@@ -101,6 +101,18 @@ class Docker:
         async with self._inspect_slots:
             return parse_container(await self._object(f"/containers/{quote(name, safe='')}/json"))
 
+    async def summary(self, container: str) -> DockerContainer:
+        """Return what the list of containers has about one. Unlike `container`, this works while it is starting."""
+        items = await self._list({"id": [container]})
+        if _ids(items) != (container,):
+            raise Missing(NOT_FOUND, f"no such container: {container}")
+        item = items[0]
+        # The other names are those of links.
+        name = min(map(str, item.get("Names") or [""]), key=lambda name: name.count("/"))
+        return parse_container(
+            {**item, "Name": name, "Config": item, "State": {"Running": item.get("State") == "running"}}
+        )
+
     async def running(self) -> tuple[str, ...]:
         """Return the IDs of all running containers."""
         return _ids(await self._request("GET", "/containers/json"))
@@ -218,7 +230,10 @@ class Docker:
             raise DockerError(error.status, str(error)) from error
 
     async def _containers(self, filters: Mapping[str, Any]) -> tuple[str, ...]:
-        return _ids(await self._request("GET", f"/containers/json?all=1&filters={quote(json.dumps(filters))}"))
+        return _ids(await self._list(filters))
+
+    async def _list(self, filters: Mapping[str, Any]) -> Any:  # arbitrary JSON
+        return await self._request("GET", f"/containers/json?all=1&filters={quote(json.dumps(filters))}")
 
     async def _object(self, path: str) -> Mapping[str, Any]:
         value = await self._request("GET", path)

@@ -20,6 +20,7 @@ from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from core.defaults import ENDPOINT
 from core.events import ContainersListed
+from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 
 
@@ -40,6 +41,10 @@ class DockerContainers(AgentPart):
     def routes(self) -> Iterable[Route]:
         """Return the plugin's route."""
         yield Route("POST", "/docker/join", self._join, Audience.ROOT)
+
+    def problems(self) -> Iterable[ReportedProblem]:
+        """Return the watcher's problems."""
+        return () if self._watcher is None else self._watcher.problems()
 
     async def start(self) -> None:
         """Create the watcher. Raises: StartError."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 
-from adapters.shared.docker.client import Docker, DockerEvent, Missing
+from adapters.shared.docker.client import Docker, DockerError, DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
@@ -26,10 +26,14 @@ from core.events import (
     Event,
 )
 from core.formats.numbers import whole_number
+from core.health.diagnostic import ReportedProblem, warning
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
 SIGNAL_MAX = 64
+SUMMARY_S = 5.0
+"""How long a request to Docker may delay a container's start."""
 Report = Callable[[Event], None]
 
 
@@ -59,12 +63,15 @@ class ContainerWatcher(EventWatcher):
         """The containers whose start the plugin has reported, until its outcome."""
         self._knows_containers = False
         self._files_lock = asyncio.Lock()
+        self._unreadable: ReportedProblem | None = None
+        self._ignored_addresses: dict[str, ReportedProblem] = {}
 
     async def look(self) -> None:
         """Read all containers again. Raises: RequestError."""
         containers = await self._docker.existing()
         self._knows_containers = True
         self._starting.clear()
+        self._ignored_addresses.clear()
         self._networks.clear()
         self._report(ContainersListed(containers))
         for container in containers:
@@ -86,23 +93,49 @@ class ContainerWatcher(EventWatcher):
                 self._starting.discard(container)
             self.begin(self._inspect, container)
 
+    def problems(self) -> list[ReportedProblem]:
+        """Return what is wrong with Docker's files, and with the addresses of its containers."""
+        return [*filter(None, [self._unreadable]), *self._ignored_addresses.values()]
+
     async def join(self, join: Join) -> None:
-        """Describe a container that is joining one of our networks, if it is identified and its files can be read."""
+        """Describe a container that is joining one of our networks, if it is identified."""
         self._joined.update(dict.fromkeys((join.network_id, join.network.name), join.network))
         if not join.container:
             return
+        self._starting.add(join.container)
         await self._read_files_once(join.directory)
-        stored = await asyncio.to_thread(stored_container, join.directory, join.container)
-        if stored is None:
-            return
-        joining = await asyncio.to_thread(self.describer.describe_joining, stored, self._known_networks(stored), join)
-        if not is_running(stored):
-            self._starting.add(stored.id)
-        self._report(ContainerStarted(stored.id))
-        self._report(ContainerInspected(joining))
-        if self.is_connected and is_running(stored):
-            # The start may have ended before the plugin identified the container.
-            self.begin(self._inspect, stored.id)
+        stored = await self._read_joining(join)
+        if stored is not None:
+            networks = self._known_networks(stored)
+            joining = await asyncio.to_thread(self.describer.describe_joining, stored, networks, join)
+            self._report(ContainerStarted(stored.id))
+            self._report(ContainerInspected(joining))
+        if stored is None or is_running(stored):
+            self._starting.discard(join.container)
+        if self.is_connected and join.container not in self._starting:
+            # The start may have ended already, and then no further event follows.
+            self.begin(self._inspect, join.container)
+
+    async def _read_joining(self, join: Join) -> DockerContainer | None:
+        """Read a container from Docker's files, or else its name and labels from the API; None if both fail."""
+        if stored := await asyncio.to_thread(stored_container, join.directory, join.container):
+            self._unreadable = None
+            return stored
+        try:
+            async with asyncio.timeout(SUMMARY_S):
+                stored = await self._docker.summary(join.container)
+        except Missing:
+            return None
+        except (DockerError, TimeoutError) as error:
+            self._log(LogLevel.DEBUG, f"Docker does not list container {join.container[:12]}: {error}")
+        self._unreadable = warning(
+            Problem.DOCKER_FILES_UNREADABLE,
+            "containers",
+            f"cannot read Docker's files in {join.directory}/containers, so containers get their aliases only after "
+            "they have started, and while Docker itself starts, also their policies",
+            "give the agent access to that directory: check its mounts, SELinux and AppArmor",
+        )
+        return stored
 
     async def _read_files_once(self, directory: str) -> None:
         """Learn the names on Docker's own networks, if the API has not responded since this agent started."""
@@ -118,9 +151,13 @@ class ContainerWatcher(EventWatcher):
         try:
             inspected = await self._docker.container(container)
         except Missing:
+            self._ignored_addresses.pop(container, None)
             self._report(ContainerMissing(container))
             return
         networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
+        self._ignored_addresses.pop(container, None)
+        if problem := _ignored_address(inspected, networks):
+            self._ignored_addresses[container] = problem
         self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
 
     def _known_networks(self, container: DockerContainer) -> Networks:
@@ -133,6 +170,20 @@ class ContainerWatcher(EventWatcher):
                 details = await self._docker.network(name)
                 self._networks[name] = _unknown(name) if details is None else network_of(details, self._drivers)
             return self._networks[name]
+
+
+def _ignored_address(container: DockerContainer, networks: Networks) -> ReportedProblem | None:
+    """Docker 29 accepts `--ip` on a network with its `null` IPAM driver, but does not pass it to the plugin."""
+    for key, network in networks.items():
+        settings = container.networks[key]
+        if network.is_named and settings.address and settings.static_address not in ("", settings.address):
+            text = (
+                f"{container.name} has {settings.address} on the network {network.name}: Docker has ignored its "
+                f"requested address {settings.static_address}, because the driver weavenet chooses addresses itself"
+            )
+            advice = "remove --ip or 'ipv4_address'; for fixed addresses, use the driver weavemesh"
+            return warning(Problem.ADDRESS_IGNORED, "containers", text, advice, subject=container.name)
+    return None
 
 
 def _unknown(name: str) -> Network:
