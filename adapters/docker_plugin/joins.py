@@ -47,7 +47,10 @@ class Joins:
         self._daemon_pid = pid
 
     async def join(self, network: str, endpoint: str, sandbox: str, *, is_named: bool = False) -> None:
-        """Report an endpoint that is about to enter a container. A failure does not stop its start."""
+        """Report an endpoint that is about to enter a container.
+
+        Raises: AgentError, which stops the start, because the container would run without its policies.
+        """
         networks, pid = self._networks, self._daemon_pid
         join = Join(
             endpoint,
@@ -63,7 +66,7 @@ class Joins:
             await self._agent.wait_for_dns()
         if self._is_api_up():
             join = await self._identified_by_name(join)
-        await self._report(join)
+        await self._agent.join(join)
         if sandbox and not join.container:
             self.leave(endpoint)
             task = self._searches[endpoint] = asyncio.create_task(self._identify_by_process(join))
@@ -92,15 +95,13 @@ class Joins:
             if not is_namespace(join.sandbox):
                 deadline_s = time.monotonic() + IDENTIFY_S
             elif container := await asyncio.to_thread(container_in, join.sandbox, join.directory):
-                await self._report(join._replace(container=container.id))
+                await self._report_late(join._replace(container=container.id))
                 return
             await asyncio.sleep(POLL_S)
 
-    async def _report(self, join: Join) -> None:
+    async def _report_late(self, join: Join) -> None:
         try:
             await self._agent.join(join)
         except AgentError as error:
-            text = (
-                f"endpoint {join.endpoint[:12]} gets its names and its DNS relay only after its container has started"
-            )
+            text = f"endpoint {join.endpoint[:12]} gets its names and its policies only after its container has started"
             self._log(LogLevel.WARNING, f"{text}: {error}")

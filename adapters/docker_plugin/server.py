@@ -124,6 +124,7 @@ class PluginServer:
         server = self._runner.server
         assert server is not None, "it was set up"
         if len(server.connections) >= CONNECTIONS_MAX:
+            self._log(LogLevel.WARNING, f"refusing a request of Docker: {CONNECTIONS_MAX} others are in progress")
             return _Rejecting()
         protocol = server()
         _Deadline(protocol)

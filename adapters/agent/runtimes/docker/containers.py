@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -18,20 +19,26 @@ from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
-from core.defaults import ENDPOINT
+from core.defaults import ENDPOINT, IFNAME
 from core.events import ContainersListed
+from core.facts.types import ContainerRecord, LocalContainerRecord
 from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
+from core.policy.workloads import workload_of
+from core.replica import Replica
+
+POLICY_S, POLL_S = 10.0, 0.005
+"""How long a container's start waits for the kernel to apply its policies, and the interval between checks."""
 
 
 class DockerContainers(AgentPart):
     """Runs the watcher, if this host uses Docker."""
 
     def __init__(
-        self, settings: Settings, report: Report, log: WriteLog, relays: Relays | None, *, has_facts: bool
+        self, settings: Settings, replica: Replica, report: Report, log: WriteLog, relays: Relays | None
     ) -> None:
-        """`relays` is None if DNS is disabled. `has_facts` is whether an earlier run has published containers."""
-        self._has_facts = has_facts
+        """`relays` is None if DNS is disabled."""
+        self._replica = replica
         self._settings = settings
         self._report = report
         self._log = log
@@ -52,7 +59,9 @@ class DockerContainers(AgentPart):
         plugin, discovery = settings.of(PluginOptions), settings.of(DiscoveryOptions)
         docker = _docker_of(settings)
         if docker is None:
-            if self._has_facts:
+            if any(
+                self._replica.facts.of(settings.config.peer, kind) for kind in (ContainerRecord, LocalContainerRecord)
+            ):
                 self._report(ContainersListed(()))
             return
         describer = Describer(
@@ -76,7 +85,7 @@ class DockerContainers(AgentPart):
             await self._watcher.close()
 
     async def _join(self, request: web.Request) -> web.Response:
-        """Respond once the container has its names, as far as it is identified, and its DNS relay."""
+        """Respond once the container has its names and policies, as far as it is identified, and its DNS relay."""
         form = await request.post()
         fields = {name: str(form.get(name, "")) for name in Join._fields if name not in ("wants_relay", "is_named")}
         join = Join(**fields, wants_relay=form.get("wants_relay") == "True", is_named=form.get("is_named") == "True")
@@ -86,7 +95,23 @@ class DockerContainers(AgentPart):
             await self._watcher.join(join)
             if self._relays is not None and join.sandbox and self._watcher.describer.has_relay(join.network):
                 await self._relays.install(ENDPOINT + join.endpoint, join.sandbox)
+            if join.container and (why := await self._await_policies(ENDPOINT + join.endpoint)):
+                return web.Response(status=409, text=f"the container would start without its network policies: {why}\n")
         return web.Response(status=204)
+
+    async def _await_policies(self, holder: str) -> str:
+        """Wait until the kernel enforces the policies of an endpoint; return why it does not, or an empty string."""
+        replica, attachment = self._replica, (holder, IFNAME)
+        if not replica.policy.is_active:
+            return ""
+        if workload_of(replica.facts, replica.config.peer, holder) is None:
+            return "its labels cannot be read or published; see 'weave doctor' and the agent's log"
+        for _ in range(round(POLICY_S / POLL_S)):
+            record = replica.interfaces.latest(attachment)
+            if record is not None and replica.interfaces.is_up(attachment, record):
+                return ""
+            await asyncio.sleep(POLL_S)
+        return f"the kernel has not applied them within {POLICY_S:g} s; see 'weave doctor'"
 
 
 def _docker_of(settings: Settings) -> Docker | None:

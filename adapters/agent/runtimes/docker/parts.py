@@ -9,7 +9,6 @@ from adapters.agent.runtimes.docker.containers import DockerContainers
 from adapters.agent.runtimes.docker.findings import ContainerFindings
 from adapters.agent.runtimes.docker.watcher import Report
 from adapters.shared.options.settings import Settings
-from core.facts.types import ContainerRecord
 from core.log_level import WriteLog
 from core.replica import Replica
 
@@ -18,9 +17,8 @@ def container_parts(
     settings: Settings, replica: Replica, report: Report, log: WriteLog, relays: Relays | None
 ) -> list[AgentPart]:
     """Return the components."""
-    has_facts = bool(replica.facts.of(settings.config.peer, ContainerRecord))
     return [
-        DockerContainers(settings, report, log, relays, has_facts=has_facts),
+        DockerContainers(settings, replica, report, log, relays),
         ContainerFindings(replica),
         discovery(settings, report, log),
     ]

@@ -25,8 +25,8 @@ class Host:
     def __init__(self, *, is_api_up: bool = True) -> None:
         self.details: Any = {"Name": "mine", "Containers": {"ep-e1": {"Name": "web", "EndpointID": "e1"}}}
         self.reported = asyncio.Queue[Join]()
-        self.is_running, self.notes = True, list[str]()
-        self.joins = Joins(self, self, Networks(None, print), self.log, is_api_up=lambda: is_api_up)
+        self.is_running = True
+        self.joins = Joins(self, self, Networks(None, print), print, is_api_up=lambda: is_api_up)
 
     async def network(self, _: str) -> Any:
         return await asyncio.Future() if self.details == "hangs" else self.details
@@ -41,9 +41,6 @@ class Host:
         if not self.is_running:
             raise NotRunning("down")
         self.reported.put_nowait(join)
-
-    def log(self, _level: object, text: str) -> None:
-        self.notes.append(text)
 
 
 def test_container_is_reported_before_join_returns() -> None:
@@ -81,11 +78,11 @@ def test_search_ends_when_the_endpoint_is_deleted(tmp_path: Path) -> None:
     run(test)
 
 
-def test_container_starts_although_the_agent_is_down() -> None:
+def test_container_does_not_start_unless_the_agent_knows_it() -> None:
     async def test() -> None:
         host = Host()
         host.is_running = False
-        await host.joins.join("n1", "e1", SANDBOX)
-        assert "only after its container has started: down" in host.notes[-1]
+        with pytest.raises(NotRunning):
+            await host.joins.join("n1", "e1", SANDBOX)
 
     run(test)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,11 +14,19 @@ from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
 from adapters.shared.docker.networks import Join
+from core.events import Event, PolicySet
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
+from tests.unit.core.containers.docker_host import DockerHost
 
 ID = "c" * 64
+POLICY = {
+    "apiVersion": "networking.k8s.io/v1",
+    "kind": "NetworkPolicy",
+    "metadata": {"name": "db"},
+    "spec": {"podSelector": {"matchLabels": {"app": "db"}}},
+}
 
 
 class Docker:
@@ -52,13 +61,45 @@ def test_relay_is_installed_before_the_response(
 
     async def test() -> None:
         dns = SimpleNamespace(install=install) if has_dns else None
-        part = DockerContainers(host_settings(tmp_path), print, print, dns, has_facts=False)
+        part = DockerContainers(host_settings(tmp_path), DockerHost().replica, print, print, dns)
         await part.start()
         join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
         assert (response[0], installed) == (status, relays)
 
     monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("has_policy", "fault", "status"),
+    [(True, "", 204), (True, "labels", 409), (True, "kernel", 409), (False, "labels", 204)],
+)
+def test_container_does_not_start_without_its_policies(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_policy: bool, fault: str, status: int
+) -> None:
+    host, join = DockerHost(), Join("e" * 64, "n1", "weave", True, "/run/sandbox", str(tmp_path), ID)
+    if has_policy:
+        host.command(PolicySet((json.dumps(POLICY),), "root"))
+    host.plug(f"endpoint-{join.endpoint}", "10.32.0.7/24")
+    labels = {"app": "db", **({"é" * 300: "too long"} if fault == "labels" else {})}
+    (files := tmp_path / "containers" / ID).mkdir(parents=True)
+    (files / "config.v2.json").write_text(json.dumps({"Name": "/db", "Config": {"Labels": labels}}))
+    (files / "hostconfig.json").write_text("{}")
+
+    def report(event: Event) -> None:
+        host.happens(event)
+        if fault != "kernel":
+            host.settle()
+
+    async def test() -> None:
+        part = DockerContainers(host_settings(tmp_path), host.replica, report, print, None)
+        await part.start()
+        response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
+        assert response[0] == status
+
+    monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
+    monkeypatch.setattr(containers, "POLICY_S", 0.01)
     run(test)
 
 
