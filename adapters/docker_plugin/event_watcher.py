@@ -23,9 +23,11 @@ from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
 from adapters.shared.agent_client import Agent
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import EventWatcher
+from adapters.shared.host_network import mtu_of
 from core.containers.docker_leftovers import YOUNG_S, DockerResources, find_leftovers
-from core.defaults import ENDPOINT
+from core.defaults import ENDPOINT, IFNAME
 from core.health.diagnostic import ReportedProblem
+from core.kernel.ifnames_and_macs import inner_ifname
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
@@ -128,9 +130,11 @@ class Watch(EventWatcher):
             for name, (_mac, *cidrs) in (await self._agent.attached()).items()
             if name.startswith(ENDPOINT)
         }
+        joined = await self._agent.joined()
         # All networks are read, because a driver does not know its own name in Docker.
         addresses, known = in_use_on(await self._docker.networks())
-        docker = DockerResources(known, addresses, failed)
+        returned = {item: at_s for item, at_s in joined.items() if _is_on_host(item)}
+        docker = DockerResources(known, addresses, failed, returned)
         leftovers = find_leftovers(endpoints, leases, docker, self._missing_since_s, self._now_s())
         self._missing_since_s = leftovers.missing_since_s
         for endpoint in leftovers.endpoints:
@@ -158,3 +162,8 @@ def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[OrderedSet[str], O
             endpoints.add(str(item.get("EndpointID")))
             addresses.add(str(item.get("IPv4Address") or "").partition("/")[0])
     return addresses, endpoints
+
+
+def _is_on_host(endpoint: str) -> bool:
+    """When a container leaves, Docker moves its interface back to the host, under its original name."""
+    return mtu_of(inner_ifname(ENDPOINT + endpoint, IFNAME)) > 0

@@ -8,7 +8,7 @@ are Unix times.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
 YOUNG_S = 45.0
@@ -35,6 +35,8 @@ class DockerResources:
     addresses: Collection[str]
     failed_releases: Mapping[str, float]
     """When Docker has tried in vain to release an endpoint or an address."""
+    returned: Mapping[str, float] = field(default_factory=dict)
+    """When the endpoints were created whose interfaces a container has joined, but which are on the host again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,10 +61,13 @@ def find_leftovers(
     """Return those of the agent's `endpoints` and `leases` to release now. Each endpoint has its IP addresses.
 
     Docker omits an endpoint that it fails to read, so one list is no proof. An endpoint must be missing twice, and
-    keeps its address until then.
+    keeps its address until then, unless there is positive evidence that its container has left.
     """
-    failed = docker.failed_releases
     missing = {item: missing_since_s.get(item, now_s) for item in endpoints if item not in docker.endpoints}
+    # A returned interface shows that Docker has tried to release it and its address while the plugin was down.
+    returned = {item: at_s for item, at_s in docker.returned.items() if item in missing}
+    failed = {key: at_s for item, at_s in returned.items() for key in (item, *endpoints[item])}
+    failed |= docker.failed_releases
     unused = [lease for lease in leases if lease.address not in docker.addresses]
     gone = tuple(item for item, since_s in missing.items() if item in failed or now_s - since_s >= YOUNG_S)
     kept = {address: None for item in missing if item not in gone for address in endpoints[item]}

@@ -69,6 +69,13 @@ class FakeAgent:
         self._check()
         return {ENDPOINT + name: (mac, *addresses) for name, (mac, addresses, _) in self.interfaces.items()}
 
+    async def joined(self) -> Mapping[str, float]:
+        return dict.fromkeys(self.interfaces, self.now_s)
+
+    async def data_elsewhere(self) -> Mapping[str, str]:
+        self._check()
+        return {"shop/db": "server"}
+
     async def connect(self, peer: str) -> None:
         self.peers.append(peer)
 

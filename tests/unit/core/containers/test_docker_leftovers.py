@@ -45,3 +45,15 @@ def test_an_address_that_was_assigned_again_after_a_failed_release_is_kept() -> 
 def test_one_incomplete_list_does_not_release_the_address_of_an_interface() -> None:
     found = find_leftovers({"e": [LEASE.address]}, [LEASE], EMPTY, {}, 1000.0)
     assert (found.endpoints, found.leases, found.is_complete) == ((), (), False)
+
+
+def test_returned_interface_is_released_at_once_unless_docker_lists_it() -> None:
+    def released(listed: str, created_s: float) -> tuple[object, ...]:
+        found = find_leftovers(
+            {"e": [LEASE.address]}, [LEASE], DockerResources([listed], (), {}, {"e": created_s}), {}, 102.0
+        )
+        return (*found.endpoints, *found.leases)
+
+    assert released("other", 101.0) == ("e", LEASE)
+    assert released("other", 99.0) == ("e",), "the address was assigned again"
+    assert released("e", 101.0) == (), "its container is starting"

@@ -1,0 +1,50 @@
+"""Serves what the Docker plugin needs to know to release leftovers, and to retry refused restarts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from aiohttp import web
+
+from adapters.agent.part import AgentPart, Audience, Route
+from core.containers.description import STOPPED
+from core.containers.index import all_containers
+from core.defaults import ENDPOINT
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord
+from core.policy.workloads import workload_of
+from core.replica import Replica
+
+
+class PluginQueries(AgentPart):
+    """The routes of `Agent.joined` and `Agent.data_elsewhere`."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+
+    def routes(self) -> Iterable[Route]:
+        """Return the routes, which require root."""
+        yield Route("GET", "/docker/joined", self._joined, Audience.ROOT)
+        yield Route("GET", "/docker/data-elsewhere", self._data_elsewhere, Audience.ROOT)
+
+    async def _joined(self, _request: web.Request) -> web.Response:
+        """An endpoint gets its workload when a container joins it, and keeps it even if that container is removed."""
+        replica = self._replica
+        joined = {
+            holder.removeprefix(ENDPOINT): record.at_ms / 1000
+            for holder, _, record in replica.interfaces.every()
+            if holder.startswith(ENDPOINT) and workload_of(replica.facts, replica.config.peer, holder)
+        }
+        return web.json_response(joined)
+
+    async def _data_elsewhere(self, _request: web.Request) -> web.Response:
+        """Unreachable hosts count too, because their containers may still be running."""
+        replica, hosts = self._replica, {}
+        if not replica.mesh.in_sync:
+            return web.Response(status=503, text="this host has not caught up with its peers yet\n")
+        for peer, _, record in all_containers(replica.facts):
+            is_unique = record.service and record.has_volume and not record.is_replicated
+            if is_unique and record.state != STOPPED and peer != replica.config.peer:
+                host = replica.facts.get(peer, peer_key(), PeerRecord)
+                hosts[f"{record.project}/{record.service}"] = peer if host is None else host.nickname or peer
+        return web.json_response(hosts)
