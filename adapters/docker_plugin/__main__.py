@@ -95,7 +95,7 @@ class Plugin:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
         servers = self._servers(agent, docker, networks, watch, default, joins)
         for server, driver in zip(servers, options.drivers, strict=True):
-            server.on_unanswered = watch.on_unanswered
+            server.on_unanswered, server.on_refused = watch.on_unanswered, watch.on_refused
             if joins is not None:
                 server.on_client = joins.set_daemon_pid
             await server.start(listeners[driver.socket])

@@ -3,7 +3,7 @@
 - learns the names of the networks, because requests to the driver carry only their IDs, and raises alarms about them;
 - recreates the default network when that network is removed, or has the subnet of an earlier range;
 - releases the addresses and interfaces that Docker no longer uses;
-- starts containers that Docker failed to start while the agent was down.
+- retries the restarts that the plugin has refused or missed.
 
 Docker may hold locks while it waits for a response from the plugin. During that time, the watcher sends Docker only
 queries that take no lock, because any other query would block.
@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from adapters.docker_plugin.failed_starts import start_failed
+from adapters.docker_plugin.failed_starts import FailedStarts
 from adapters.docker_plugin.ipam_alarm import ipam_alarms
 from adapters.docker_plugin.ipam_driver import HOLDER
 from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
@@ -31,8 +31,8 @@ from core.kernel.ifnames_and_macs import inner_ifname
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
-RESTART_PAUSES_S = (0.0, 2.0, 10.0, YOUNG_S, YOUNG_S)
-"""The delay before each attempt to start failed containers. The sweep may have to release a static address first."""
+REFUSAL_DELAYS_S = (2.0, 30.0)
+"""When to look for a refused container. Docker lists it as exited only after its cleanup, which may be slow."""
 SWEEP_AGAIN_S = YOUNG_S + 2
 """The delay of a further sweep. It also covers what the agent allocated just after the previous one."""
 
@@ -40,8 +40,8 @@ SWEEP_AGAIN_S = YOUNG_S + 2
 class Watch(EventWatcher):
     """Watches one Docker daemon for one agent."""
 
-    KINDS = ("network",)
-    ACTIONS = ("create", "destroy", "disconnect")
+    KINDS = ("network", "container")
+    ACTIONS = ("create", "destroy", "disconnect", "start", "update")
 
     def __init__(
         self, docker: Docker, agent: Agent, networks: Networks, log: WriteLog, *, default: DefaultNetwork
@@ -51,12 +51,15 @@ class Watch(EventWatcher):
         self._networks = networks
         self._default = default
         self._missing_since_s: Mapping[str, float] = {}
+        self._failed = FailedStarts(docker, agent, networks, log)
+        self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._network_problems: tuple[ReportedProblem, ...] = ()
         self._now_s = time.time
         self._has_unanswered = False
         self.is_set_up = asyncio.Event()
         """Set when the default network was created, or the first attempt has failed."""
         self.on_problems: Callable[[Iterable[ReportedProblem]], None] = lambda _: None
-        """Called with the current problems whenever the networks have been read."""
+        """Called with the current problems whenever they may have changed."""
 
     def free_later(self, resource: str = "") -> None:
         """Schedule a sweep. `resource` is an endpoint or address that could not be freed. Raises: PluginError."""
@@ -71,10 +74,16 @@ class Watch(EventWatcher):
         self._has_unanswered = True
         self.free_later()
 
+    def on_refused(self) -> None:
+        """Look for the container of a request that has failed."""
+        for delay_s in REFUSAL_DELAYS_S if self.is_set_up.is_set() else ():
+            self._start_failed_later(f"refusal/{delay_s}", delay_s)
+
     def on_new_agent(self) -> None:
         """Sweep again, because a new agent may have missed changes."""
         self.free_later()
         if self.is_set_up.is_set():
+            self._failed.skip_backoff()
             self.begin(self._start_failed)
 
     async def look(self) -> None:
@@ -95,17 +104,29 @@ class Watch(EventWatcher):
 
     def on_event(self, event: DockerEvent) -> None:
         """Schedule the jobs that an event may require."""
+        if event.kind == "container":
+            if event.identity in self._failed.refusals:
+                self.begin(self._start_failed)
+            return
         if event.action == "destroy" and event.attributes.get("name") == NAME:
             self.begin(self._restore_default)
         if event.action != "disconnect" or self._default.outdated:
             self.begin(self._read_networks)
+
+    async def close(self) -> None:
+        """Cancel all timers and jobs."""
+        self.is_set_up.clear()
+        for timer in self._timers.values():
+            timer.cancel()
+        await super().close()
 
     async def _read_networks(self, _: str) -> None:
         networks = await self._docker.networks()
         default = next((network for network in networks if network.get("Name") == NAME), None)
         outdated = self._default.outdated = default if default and self._default.is_outdated(default) else None
         self._networks.set_descriptions(networks)
-        self.on_problems((*self._default.problems(default), *ipam_alarms(networks)))
+        self._network_problems = (*self._default.problems(default), *ipam_alarms(networks))
+        self._report_problems()
         if outdated and not outdated.get("Containers"):
             # The event of its removal has the new one created.
             await self._docker.remove_network(str(outdated["Id"]))
@@ -114,12 +135,22 @@ class Watch(EventWatcher):
         await self._default.create()
 
     async def _start_failed(self, _: str) -> None:
-        for pause_s in RESTART_PAUSES_S:
-            await asyncio.sleep(pause_s)
-            # Without an agent, this raises, and the job is retried.
-            await self._agent.attached()
-            if await start_failed(self._docker, self._networks, self._log):
-                return
+        try:
+            await self._failed.refresh()
+            self._report_problems()
+            delay_s = await self._failed.retry()
+        finally:
+            self._report_problems()
+        if delay_s is not None:
+            self._start_failed_later("backoff", delay_s)
+
+    def _start_failed_later(self, timer: str, delay_s: float) -> None:
+        if timer in self._timers:
+            self._timers[timer].cancel()
+        self._timers[timer] = asyncio.get_running_loop().call_later(delay_s, self.begin, self._start_failed)
+
+    def _report_problems(self) -> None:
+        self.on_problems((*self._network_problems, *self._failed.problems()))
 
     async def _sweep(self, _: str = "") -> None:
         """Release the agent's addresses and interfaces that Docker no longer knows."""

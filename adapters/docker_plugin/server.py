@@ -89,6 +89,8 @@ class PluginServer:
         """Called with the process that sent a request, which is the Docker daemon; 0 if it is not visible."""
         self.on_unanswered: Callable[[], None] = lambda: None
         """Called when a request to the agent has failed or was cancelled. It may have been executed all the same."""
+        self.on_refused: Callable[[], None] = lambda: None
+        """Called when a driver has failed a request, for any reason."""
 
     async def start(self, listener: socket.socket) -> None:
         """Serve requests on a socket that listens at `path`."""
@@ -145,9 +147,11 @@ class PluginServer:
             return _response(200, await method(body))
         except PluginError as error:
             self._log(LogLevel.WARNING, f"{name}: {error}")
+            self.on_refused()
             return _failure(error)
         except AgentError as error:
             self._log(LogLevel.WARNING, f"{name}: {error}")
+            self.on_refused()
             self.on_unanswered()
             # Docker interprets 404 as an unimplemented method.
             return _failure(PluginError(str(error), UNAVAILABLE if error.status == UNAVAILABLE else 400))

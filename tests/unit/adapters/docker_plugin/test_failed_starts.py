@@ -7,10 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from adapters.docker_plugin.failed_starts import start_failed
+from adapters.docker_plugin.failed_starts import GIVE_UP_S, FailedStarts
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.docker.client import DockerError
+from tests.unit.adapters.docker_plugin.playback import FakeAgent
 from tests.unit.adapters.docker_plugin.watch_harness import FakeDaemon
+
+REFUSED = "failed to create endpoint web on network weave: NetworkDriver.CreateEndpoint: no free address"
 
 
 class Daemon(FakeDaemon):
@@ -19,9 +22,11 @@ class Daemon(FakeDaemon):
     def __init__(self, root: Path) -> None:
         super().__init__()
         self.root, self.started = root, list[str]()
+        self.now_s = 0.0
+        self.failed = FailedStarts(self, FakeAgent(), Networks(None, print), print, lambda: self.now_s)
         self.all = {"weave": {"Driver": "weavemesh"}, "other": {"Driver": "bridge"}}
 
-    def add(self, name: str, mode: str = "weave", *, policy: str = "always", error: str = "plugin not found") -> None:
+    def add(self, name: str, mode: str = "weave", *, policy: str = "always", error: str = REFUSED) -> None:
         self.containers[name] = {
             "Id": name,
             "State": {"Error": error},
@@ -37,11 +42,15 @@ class Daemon(FakeDaemon):
 
     async def start(self, container: str) -> None:
         if container == "broken":
-            raise DockerError(500, "port is already allocated")
+            raise DockerError(500, REFUSED)
         self.started.append(container)
 
-    def start_failed(self) -> bool:
-        return asyncio.run(start_failed(self, Networks(None, print), print))
+    def start_failed(self) -> float | None:
+        asyncio.run(self.failed.refresh())
+        return asyncio.run(self.failed.retry())
+
+    def advice(self) -> list[str]:
+        return [problem.advice for problem in self.failed.problems()]
 
 
 @pytest.fixture
@@ -57,7 +66,7 @@ def test_only_containers_on_our_network_that_docker_would_restart_are_started(da
     daemon.add("stopped", policy="unless-stopped")
     (daemon.root / "containers/stopped").mkdir(parents=True)
     (daemon.root / "containers/stopped/config.v2.json").write_text('{"HasBeenManuallyStopped": true}')
-    assert daemon.start_failed()
+    assert daemon.start_failed() is None
     assert daemon.started == ["web"]
 
 
@@ -71,5 +80,48 @@ def test_container_that_shares_a_namespace_starts_after_its_owner(daemon: Daemon
 def test_failure_is_reported_and_does_not_hold_back_the_others(daemon: Daemon) -> None:
     daemon.add("broken")
     daemon.add("web")
-    assert not daemon.start_failed()
+    daemon.start_failed()
+    assert len(daemon.advice()) == 1
     assert daemon.started == ["web"]
+
+
+@pytest.mark.parametrize(
+    ("error", "is_ours"),
+    [
+        ('legacy plugin: plugin "weavemesh" not found', True),
+        ("dial unix /run/docker/plugins/weavemesh.sock: connect: connection refused", True),
+        ("IpamDriver.RequestAddress: the weave agent is not running", True),
+        (f"network {'0' * 64} not found", True),
+        ("driver failed programming external connectivity on endpoint gateway_1: port is already allocated", False),
+        ('error looking up volume plugin nfs: plugin "nfs" not found', False),
+        ("error while creating mount source path '/srv/weavemesh'", False),
+    ],
+)
+def test_only_our_own_refusals_are_retried(daemon: Daemon, error: str, is_ours: bool) -> None:
+    daemon.add("web", error=error)
+    daemon.start_failed()
+    assert (daemon.started, daemon.advice()) == (["web"] * is_ours, [])
+
+
+def test_retries_back_off_and_end_after_a_day(daemon: Daemon) -> None:
+    daemon.add("broken")
+    for expected_s in (2, 2, 4, 8, 16, 32, 60, 60):
+        assert daemon.start_failed() == expected_s
+        daemon.now_s += expected_s - 1
+        assert daemon.start_failed() == 1
+        daemon.now_s += 1
+    daemon.now_s = GIVE_UP_S
+    assert daemon.start_failed() is None
+    assert "failed for a day" in daemon.advice()[0]
+    daemon.add("broken", policy="no")
+    daemon.start_failed()
+    assert daemon.advice() == []
+
+
+def test_service_with_data_that_runs_elsewhere_is_reported_but_not_started(daemon: Daemon) -> None:
+    for service in ("db", "web"):
+        daemon.add(service)
+        labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": service}
+        daemon.containers[service]["Config"] = {"Labels": labels}
+    assert (daemon.start_failed(), daemon.started) == (None, ["web"])
+    assert "has started on server" in daemon.advice()[0]
