@@ -68,8 +68,23 @@ def detach(args: list[str]) -> str:
     addresses, rest = leading_addresses(args)
     [name] = _operands(Arguments("detach", rest), "<container>")
     container = container_of(name, must_exist=False)
+    _refuse_docker_networks(name, container, addresses)
     form = [("container", container.name), ("ifname", IFNAME), *(("address", address) for address in addresses)]
     return f"{bare(request_or_fail('POST', '/detach', form))}\n"
+
+
+def _refuse_docker_networks(name: str, container: Container, addresses: Sequence[str]) -> None:
+    """Raise Failure if what is to be detached belongs to Docker, which would still count the container as connected."""
+    if not container.netns or not container.endpoints:
+        return
+    attached = {holder: rest for holder, *rest in map(str.split, request_or_fail("GET", "/ps").splitlines())}
+    ours = {network: attached[holder] for holder, network in container.endpoints.items() if holder in attached}
+    named = [network for network, cidrs in ours.items() if any(text.removeprefix("ip:") in cidrs for text in addresses)]
+    if networks := named or ([] if container.name in attached else list(ours)):
+        import shlex
+
+        commands = " && ".join(shlex.join(("docker", "network", "disconnect", network, name)) for network in networks)
+        raise Failure(f"{name} is attached through a Docker network, so Docker must detach it. Run: {commands}")
 
 
 def _checked_host_entry(text: str) -> str:

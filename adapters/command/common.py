@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from adapters.shared.agent_client import AgentError, query, send_request
 from adapters.shared.command_line import Failure
-from core.defaults import CONTROL_SOCKET, RUNTIME_DIRECTORY
+from core.defaults import CONTROL_SOCKET, ENDPOINT, RUNTIME_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -48,6 +48,8 @@ class Container:
         """Its host name, with its domain if it has one; empty unless it is a Docker container."""
         self.workload: tuple[tuple[str, str], ...] = ()
         """Its network policy identity, as form fields for `/attach`; empty unless it is a Docker container."""
+        self.endpoints: Mapping[str, str] = {}
+        """The names of its Docker networks, by the identity that its interface there would be attached under."""
 
 
 def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
@@ -162,6 +164,7 @@ def _docker_container(arg: str, *, must_exist: bool) -> Container:
     container.fqdn, container.hosts_path, container.hostname = fqdn if "." in fqdn else "", hosts_path, fqdn
     # A container that shares another's network namespace does not contribute its labels.
     container.workload = () if identity else tuple(workload_form(inspected))
+    container.endpoints = {ENDPOINT + item.endpoint_id: name for name, item in inspected.networks.items()}
     return container
 
 

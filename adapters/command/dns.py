@@ -17,8 +17,10 @@ from adapters.command.common import (
     Container,
     container_of,
     control_socket,
+    docker_endpoints,
     request_or_fail,
 )
+from adapters.command.ps_lines import with_containers
 from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, query, send_request
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
@@ -155,8 +157,5 @@ def _is_address(arg: str) -> bool:
 
 def _addresses_of(container: str) -> list[str]:
     """Return a container's addresses on the network, without prefix lengths."""
-    for line in request_or_fail("GET", "/ps").splitlines():
-        name, *rest = line.split()
-        if name == container:
-            return [cidr.partition("/")[0] for cidr in rest[1:]]
-    return []
+    lines = map(str.split, with_containers(request_or_fail("GET", "/ps"), docker_endpoints).splitlines())
+    return [cidr.partition("/")[0] for name, *rest in lines if name == container for cidr in rest[1:]]

@@ -16,8 +16,8 @@ from core.containers.tracker import Container, Tracker
 from core.context import Context
 from core.defaults import IFNAME
 from core.events import SetWorkload
-from core.facts.keys import attachment_key
-from core.facts.types import put
+from core.facts.keys import attachment_key, read_container_key
+from core.facts.types import AttachmentRecord, ContainerRecord, put
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.log_level import LogLevel
@@ -41,6 +41,9 @@ class Names(Protocol):
         in_network: tuple[str, ...],
     ) -> str:
         """Replace the automatic names of a container; return why that is refused, or an empty string."""
+
+    def endpoints_changed(self, container: str, before: tuple[Address, ...], after: tuple[Address, ...]) -> None:
+        """Let the manually added names of a container follow its addresses."""
 
 
 class Workloads(Protocol):
@@ -75,6 +78,9 @@ class Registration(Component):
         """What was last written for each container."""
         self._refused: dict[str, ReportedProblem] = {}
         self._is_retry_due = False
+        published = context.facts.of(context.me, ContainerRecord)
+        self._cidrs = {read_container_key(key): record.addresses for key, record in published}
+        """The addresses that each container had when it last changed."""
 
     def problems(self) -> list[ReportedProblem]:
         """Return an alarm for each container whose names or labels a limit has refused."""
@@ -88,7 +94,9 @@ class Registration(Component):
         """Register the containers that have changed."""
         retried, self._is_retry_due = tuple(self._refused) if self._is_retry_due else (), False
         for ident in dict.fromkeys((*self._tracker.changed, *retried)):
-            self._restore_networks(self._tracker.containers.get(ident, Container()))
+            container = self._tracker.containers.get(ident, Container())
+            self._restore_networks(container)
+            self._move_manual_names(ident, container)
             identities = self._identities(ident)
             if identities != self._registered.get(ident, ()) or ident in self._refused:
                 self._register(ident, identities)
@@ -99,6 +107,16 @@ class Registration(Component):
             record = container.attachments.get(item.holder)
             if item.is_named and record is not None and not record.network:
                 self._context.write(put(attachment_key(item.holder, IFNAME), replace(record, network=item.network)))
+
+    def _move_manual_names(self, ident: str, container: Container) -> None:
+        """`weave dns-add` uses a container's own ID, whose exit is reported only if it is attached under that."""
+        before = self._cidrs.pop(ident, ())
+        if self._context.facts.get(self._context.me, attachment_key(ident, IFNAME), AttachmentRecord) is not None:
+            return
+        if after := tuple(cidr for record in container.attachments.values() for cidr in record.addresses):
+            self._cidrs[ident] = after
+        if before != after:
+            self._names.endpoints_changed(ident, _addresses(before), _addresses(after))
 
     def _identities(self, ident: str) -> tuple[_Identity, ...]:
         container = self._tracker.containers.get(ident)
@@ -118,7 +136,7 @@ class Registration(Component):
             dns_names(description, domain, aliases=endpoint.aliases) if has_dns and not named else (),
             project_names(description, domain, endpoint.aliases) if has_dns and not named else (),
             network_names(description, named, endpoint.aliases) if has_dns and named else (),
-            tuple(cidr_of(text).address for text in cidrs),
+            _addresses(cidrs),
         )
 
     def _register(self, ident: str, identities: tuple[_Identity, ...]) -> None:
@@ -146,3 +164,7 @@ class Registration(Component):
         advice = "the agent's log names the limit that was reached"
         self._refused[ident] = alarm(Problem.CONTAINER_UNREGISTERED, text, advice, subject=name)
         self._context.timer(TIMER, RETRY_MS)
+
+
+def _addresses(cidrs: tuple[str, ...]) -> tuple[Address, ...]:
+    return tuple(cidr_of(text).address for text in cidrs)

@@ -16,8 +16,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import replace
 
 from core.context import Context
-from core.facts.keys import attachment_key, kept_key, read_attachment_key
-from core.facts.types import AttachmentRecord, Body, KeptRecord, NameRecord, gone, parse, put
+from core.facts.keys import attachment_key, container_key, kept_key, read_attachment_key
+from core.facts.types import AttachmentRecord, Body, ContainerRecord, KeptRecord, NameRecord, gone, parse, put
 from core.kernel.plan import AttachmentId
 from core.ordered_set import OrderedSet
 from core.types import MAC, Address, Cidr, cidr_of
@@ -122,7 +122,9 @@ class KeptForRestart:
 
     def present(self, container: str, address: Address) -> Address | None:
         """Return a container's current equivalent of an earlier address: the same, one in the same subnet, or None."""
-        cidrs = self._cidrs(container)
+        # On the plugin's networks, a container is attached under the IDs of its endpoints.
+        record = self._context.facts.get(self._context.me, container_key(container), ContainerRecord)
+        cidrs = (*self._cidrs(container), *map(cidr_of, () if record is None else record.addresses))
         if any(cidr.address == address for cidr in cidrs):
             return address
         return next((cidr.address for cidr in cidrs if address in cidr.subnet), None)

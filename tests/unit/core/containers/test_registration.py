@@ -12,7 +12,15 @@ from core.containers.names import network_label
 from core.containers.registration import TIMER
 from core.dns import registry
 from core.dns.records import network_key
-from core.events import AttachRequested, ContainerGone, ContainerInspected, ContainersListed, NameLookup, NameRemove
+from core.events import (
+    AttachRequested,
+    ContainerGone,
+    ContainerInspected,
+    ContainersListed,
+    NameAdd,
+    NameLookup,
+    NameRemove,
+)
 from core.policy.workloads import workload_of
 from core.types import Instant
 from tests.unit.core.containers.docker_host import DockerHost
@@ -108,3 +116,15 @@ def test_alarm_about_a_shared_mac_address_names_the_containers() -> None:
         host.describe(ident, endpoints=(Endpoint("weave", attach.container, cidr, True),), namespace="default")
     (alarm,) = host.replica.describe(Instant(0, 0)).alarms
     assert re.match(r"container name-a on \S+ and container name-b on", alarm)
+
+
+def test_added_name_ends_with_its_address_and_returns_with_the_next_start() -> None:
+    host, ident = DockerHost(), "c" * 64
+    host.describe(ident, endpoints=(host.plug(HOLDER, "10.32.0.7/24"),))
+    host.command(NameAdd(ident, "shop", ("10.32.0.7",)))
+    host = DockerHost(host)
+    assert host.command(NameLookup("shop")) == "10.32.0.7"
+    host.happens(ContainerGone(HOLDER))
+    assert host.command(NameLookup("shop")) == ""
+    host.describe(ident, endpoints=(host.plug("endpoint-2", "10.32.0.8/24"),))
+    assert host.command(NameLookup("shop")) == "10.32.0.8"
