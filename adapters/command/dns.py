@@ -7,6 +7,7 @@ Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `-
 from __future__ import annotations
 
 import ipaddress
+import shlex
 import sys
 import time
 from itertools import takewhile
@@ -22,12 +23,14 @@ from adapters.command.common import (
 )
 from adapters.command.ps_lines import with_containers
 from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, query, send_request
-from adapters.shared.command_line import Failure
+from adapters.shared.command_line import Failure, sanitize_for_terminal
 from adapters.shared.http_message import quoted
 from core.defaults import DNS_DOMAIN, EXTERN
 
 WAIT_S, POLL_S, ANSWER_S = 60.0, 0.2, 5.0
 """For `dns-lookup --wait`: the default timeout, the interval between requests, and the timeout of each."""
+PROJECTS_MAX = 16
+"""In how many Compose projects a name without an address is looked up."""
 
 
 def add(args: list[str]) -> str:
@@ -76,6 +79,8 @@ def lookup(args: list[str]) -> str:
         addresses = request_or_fail("GET", _with_query(route, options))
     else:
         addresses = _wait_for(name, route, options, timeout_s)
+    if not addresses and (hint := _project_hint(name, route)):
+        print(hint, file=sys.stderr)
     return f"{addresses}\n" if addresses else ""
 
 
@@ -128,14 +133,37 @@ def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float)
             if addresses := query(control_socket(), _with_query(route, ("ready=true", *options)), timeout_s=ANSWER_S):
                 return addresses
             exists = query(control_socket(), _with_query(route, options), timeout_s=ANSWER_S)
-            why = f"none of its containers is ready; see 'weave why {name}'" if exists else "it has no address"
+            why = (
+                f"none of its containers is ready; see 'weave why {shlex.quote(name)}'"
+                if exists
+                else "it has no address"
+            )
         except (PermissionDenied, Refused) as error:
             raise Failure(str(error)) from error
         except AgentError as error:
             why = str(error)
         if time.monotonic() >= until_s:
-            raise Failure(f"timed out after {timeout_s:g} s waiting for {name}: {why}")
+            hint = "" if options else _project_hint(name, route)
+            raise Failure(f"timed out after {timeout_s:g} s waiting for {name}: {why}\n{hint}".rstrip())
         time.sleep(POLL_S)
+
+
+def _project_hint(name: str, route: str) -> str:
+    """Suggest `--project` for the Compose projects in which a name resolves; empty if there are none."""
+    import json
+
+    def get(path: str) -> str:
+        return query(control_socket(), path, timeout_s=ANSWER_S)
+
+    try:
+        services = sorted(json.loads(get("/projects")), key=lambda item: item["Service"].lower() != name.lower())
+        candidates = list(dict.fromkeys(item["Project"] for item in services))[:PROJECTS_MAX]
+        projects = [project for project in candidates if get(f"{route}?project={quoted(project)}")]
+    except AgentError:
+        # The lookup has its result, whether or not the agent can add to it.
+        return ""
+    commands = " or ".join(f"'weave dns-lookup --project {shlex.quote(item)} {shlex.quote(name)}'" for item in projects)
+    return commands and sanitize_for_terminal(f"{name} resolves within a Compose project: try {commands}")
 
 
 def _subject(parsed: Arguments, *, is_optional: bool = False) -> tuple[list[str], str | None]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from adapters.command import dns
@@ -31,7 +33,7 @@ def test_wait_outlasts_a_stopped_agent_and_containers_that_are_not_ready(monkeyp
 
 @pytest.mark.parametrize(
     ("responses", "message"),
-    [(("", ""), "waiting for db: it has no address"), ((Refused(400, "invalid name"),), "^invalid name$")],
+    [(("", "", "[]"), "waiting for db: it has no address"), ((Refused(400, "invalid name"),), "^invalid name$")],
 )
 def test_failure_gives_its_reason(monkeypatch: pytest.MonkeyPatch, responses: tuple[str, ...], message: str) -> None:
     respond(monkeypatch, *responses)
@@ -67,3 +69,13 @@ def test_removal_is_limited_to_the_given_name(fake_host: FakeHost) -> None:
 def test_text_record_without_a_container_gets_no_address(fake_host: FakeHost) -> None:
     dns.add(["-h", "db.weave.local", "--txt", "role=primary"])
     assert fake_host.agent.changes == ["POST /name/weave:extern fqdn=db.weave.local&txt=role=primary"]
+
+
+def test_lookup_without_an_answer_suggests_the_projects_that_have_one(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(dns, "request_or_fail", lambda *_: "")
+    services = [{"Project": "blog", "Service": "web"}, {"Project": "shop", "Service": "db"}]
+    respond(monkeypatch, json.dumps(services), "10.48.0.16", "")
+    assert dns.lookup(["db"]) == ""
+    assert capsys.readouterr().err.endswith(": try 'weave dns-lookup --project shop db'\n")
