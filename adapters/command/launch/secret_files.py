@@ -20,6 +20,7 @@ from adapters.shared.options.settings import launch_arguments
 SIZE_MAX = 16_384
 REST_OF_ADDRESS = re.compile(r"\n[ \t]*[\w.:%\]][\w.:%\]-]*['\"]?(?:[ \t]*(?:\n|$)|[ \t]+--)", re.ASCII)
 """A line break, and then a single word that could continue an address."""
+COMMENT = re.compile(r"(?:^|\s)#.*")
 
 
 class Secret(NamedTuple):
@@ -44,6 +45,9 @@ def read_password(option: str, path: str, *, may_be_token: bool) -> Secret:
         return Secret(text, f"{option}: {path} has several lines, which are all part of the password; {consequence}")
     if text != text.strip():
         return Secret(text, f"{option}: the password in {path} begins or ends with a space or tab; {consequence}")
+    if not text.isprintable():
+        invisible = "an invisible character, such as a no-break space or a terminal's colour code"
+        return Secret(text, f"{option}: the password in {path} contains {invisible}; {consequence}")
     return Secret(text)
 
 
@@ -60,7 +64,7 @@ def read_join_command(option: str, path: str) -> Secret:
             f"{option}: the address in {path} is read as {token.partition('@')[2]}, but seems to continue on the next "
             "line; if so, join the two lines, and correct the peer with 'weave connect --replace ADDRESS'"
         )
-    return Secret(token, warning, _options_of_command(before + token + after.partition("\n")[0]))
+    return Secret(token, warning, _options_of_command(before + token + _rest_of_command(after)))
 
 
 def _read(option: str, path: str) -> str:
@@ -77,6 +81,19 @@ def _read(option: str, path: str) -> str:
 
 def _tokens_in(text: str) -> list[str]:
     return [word for word in (word.strip("'\"") for word in text.split()) if FORM.fullmatch(word)]
+
+
+def _rest_of_command(text: str) -> str:
+    """Return, as one line, what follows a token: the rest of its line, and the lines that continue its options."""
+    lines = (COMMENT.sub("", line) for line in text.split("\n"))
+    words = next(lines).split()
+    for more in filter(None, map(str.split, lines)):
+        lacks_value = any(option.lacks_value for option in launch_arguments(words).options)
+        if not lacks_value and not re.match("--[a-z]", more[0]):
+            break
+        words += more
+    # A closing quotation mark belongs to the token.
+    return " " * text[:1].isspace() + " ".join(words)
 
 
 def _options_of_command(text: str) -> tuple[Argument, ...]:

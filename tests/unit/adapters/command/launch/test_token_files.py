@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch import token
+from adapters.command.launch.secret_files import read_join_command
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import Invitation, encode
 from adapters.shared.password import split
@@ -61,7 +62,14 @@ def warnings_of(tmp_path: Path, option: str, text: str) -> str:
 
 @pytest.mark.parametrize(
     ("text", "expected"),
-    [("secret \n", "space"), ("\tsecret", "space"), ("secret\nsecret\n", "several lines"), ("secret secret\n", "")],
+    [
+        ("secret \n", "space"),
+        ("\tsecret", "space"),
+        ("secret\nsecret\n", "several lines"),
+        ("secret secret\n", ""),
+        ("secret\xa0secret", "invisible"),
+        ("\x1b[32msecret\x1b[0m", "invisible"),
+    ],
 )
 def test_stray_white_space_in_a_password_file_gets_a_warning(tmp_path: Path, text: str, expected: str) -> None:
     warning = warnings_of(tmp_path, "--password-file", text)
@@ -84,3 +92,11 @@ def test_options_that_a_join_command_cannot_contain_are_ignored_with_a_warning(t
 def test_commands_other_than_launch_take_only_the_token(tmp_path: Path) -> None:
     _, args = with_file(tmp_path, "--join-file", f"weave launch --mtu=1300 --join {TOKEN}".encode())
     assert "1300" not in str(args)
+
+
+@pytest.mark.parametrize("rest", ["\n  --mtu=1300", " --mtu\n1300", " # ours\n\n--mtu 1300\n-- \nAnn\n--port=1"])
+@pytest.mark.parametrize("quote", ["", "'"])
+def test_options_may_continue_on_the_lines_after_the_token(tmp_path: Path, quote: str, rest: str) -> None:
+    (tmp_path / "file").write_text(f"weave launch --join {quote}{TOKEN}{quote}{rest}")
+    options = read_join_command("--join-file", str(tmp_path / "file")).options
+    assert [(option.name, option.value) for option in options] == [("--join", TOKEN), ("--mtu", "1300")]
