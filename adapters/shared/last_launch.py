@@ -95,11 +95,6 @@ def with_recorded_encryption(config: SavedConfig, data: Path, env: Mapping[str, 
     return replace(config, encryption=recorded) if is_stricter else config
 
 
-def is_resume(arg: str) -> bool:
-    """Return whether an argument is the option `--resume`, in any of its spellings."""
-    return launch_arguments([arg]).has(RESUME)
-
-
 def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) -> Launch:
     """Return the record to save for a launch whose arguments and environment resulted in `settings`."""
     detected = ["--proxy=true"] if settings.proxy is not None else []
