@@ -244,6 +244,9 @@ def check_pod_network(directory: Path) -> Finding:
 
 def _dns(settings: Settings) -> Iterator[Finding]:
     file = settings.dns_server.resolv_conf
+    if (settings.runtime / MARKER).exists() and not os.path.exists(file):
+        # The agent's container has the host's files under this prefix.
+        file = file.removeprefix("/host")
     try:
         with open(file, "rb") as resolv_conf:
             servers = servers_of(resolv_conf.read())
