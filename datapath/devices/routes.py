@@ -18,6 +18,7 @@ from core.types import host_port_of
 from datapath.devices.bridge_and_vxlan import is_overlay
 from datapath.netlink import client
 from datapath.netlink.interfaces import (
+    TABLE_LOCAL,
     TABLE_MAIN,
     Interface,
     addresses,
@@ -95,6 +96,20 @@ def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
             inside.add(route.index)
         if destination.prefixlen >= wanted.prefixlen or (destination.prefixlen and route.index in inside):
             return f"{destination} dev {device}"
+    return None
+
+
+def route_within(subnet: str, *, ignore_device: str) -> str | None:
+    """Return `destination dev name` of a route, in any table, to a part of a range; None if there is none.
+
+    Raises: OSError.
+    """
+    wanted = ipaddress.ip_network(subnet)
+    names = {link.index: link.name for link in interfaces()}
+    for route in routes_overlapping(wanted):
+        device = names.get(route.index, "")
+        if route.table != TABLE_LOCAL and device != ignore_device and route.destination.prefixlen >= wanted.prefixlen:
+            return f"{route.destination} dev {device}" if device else str(route.destination)
     return None
 
 

@@ -6,7 +6,9 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from adapters.agent.dns.address_check import check_address
+from adapters.agent.doctor.docker_networks import RANGE_ADVICE, network_findings
 from adapters.agent.part import StartError
+from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.options.values import mtu_min
 from adapters.shared.peer_name import JOURNAL_FILE
@@ -18,7 +20,7 @@ from core.types import IPV6
 from datapath.checks.kernel_features import has_esp_chacha20, has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.cpu_features import has_aes_instructions
 from datapath.devices import host_addresses
-from datapath.devices.routes import overlapping_route, underlay_mtu
+from datapath.devices.routes import overlapping_route, route_within, underlay_mtu
 from datapath.firewall import agent_ports
 from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
 
@@ -41,6 +43,21 @@ def check_host(settings: Settings) -> str:
             f"--ipalloc-range {config.universe} includes IPv6, but IPv6 is disabled in this kernel: boot without "
             "'ipv6.disable=1', or load the ipv6 module (CONFIG_IPV6)"
         )
+    overlap = _network_range_overlap(config) if settings.of(PluginOptions) is not None else ""
+    warnings = (_ipalloc_range_overlap(settings), overlap and f"{overlap}; to use that driver, {RANGE_ADVICE}")
+    return "; ".join(filter(None, warnings))
+
+
+def _network_range_overlap(config: Config) -> str:
+    route = route_within(config.network_range, ignore_device=config.bridge)
+    effect = "so containers of the driver weavenet may be refused, or may not reach that network"
+    return f"--network-range {config.network_range} contains this host's route {route}, {effect}" if route else ""
+
+
+def _ipalloc_range_overlap(settings: Settings) -> str:
+    """Raises: StartError."""
+    config = settings.config
+    assert config.universe is not None, "the caller has checked that"
     overlaps = [overlapping_route(str(part), ignore_device=config.bridge) for part in config.universe.parts]
     conflicts = ", ".join(filter(None, overlaps))
     if not conflicts:
@@ -116,3 +133,4 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
     )
     yield from kernel_findings(case)
     yield from host_findings(settings)
+    yield from network_findings(settings.of(PluginOptions), _network_range_overlap(config))

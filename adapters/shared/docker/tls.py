@@ -152,10 +152,10 @@ def of_process(process: Path) -> Tls | None:
 
     Source: `loadDaemonCliConfig` in moby's cmd/dockerd/daemon.go. Raises: OSError, ValueError.
     """
-    flags = _flags(os.fsdecode((process / "cmdline").read_bytes()).split("\0")[1:])
+    args, config = read_daemon_config(process)
     variables = os.fsdecode((process / "environ").read_bytes()).split("\0")
     environment = dict(item.partition("=")[::2] for item in variables)
-    settings = {**_read_config(process, flags), **flags}
+    settings = {**config, **_flags(args)}
     if settings.get("tls") and settings.get("tlsverify") is None:
         # Since 20.10, the daemon verifies clients unless that is turned off explicitly.
         settings["tlsverify"] = True
@@ -167,6 +167,12 @@ def of_process(process: Path) -> Tls | None:
         return None
     cacert, cert, key = (os.path.join(cwd, file) for file in tls.files)
     return Tls((cacert, cert, key), tls.is_verifying)
+
+
+def read_daemon_config(process: Path) -> tuple[list[str], dict[str, object]]:
+    """Return the arguments of the daemon at `/proc/PID`, and its configuration file. Raises: OSError, ValueError."""
+    args = os.fsdecode((process / "cmdline").read_bytes()).split("\0")[1:]
+    return args, _read_config(process, _flags(args))
 
 
 def _read_config(process: Path, flags: Mapping[str, object]) -> dict[str, object]:
