@@ -69,11 +69,11 @@ class _Expected:
         listed = sorted(cidr.partition("/")[0] for row in rows for cidr in row["Addresses"])
         exposed = host.namespace.overlay_addresses()
         yield from _compare(f"{host.name}: 'weave ps'", listed, sorted(own + exposed))
-        # A stopped container's address may still be reserved. All those on a named network share one slot.
+        # A stopped container's address may still be reserved. Version 0.9.0 counts the slot of named networks.
         stopped = sum(each.host == host.name and each.status in ("created", "exited") for each in self.containers)
         allocated = json.loads(host.weave("status", "--json"))["IPAM"]["ActiveIPs"]
         named = sum(each.host == host.name and each.network == NAMED for each in self.attached)
-        needed = len(listed) - named + ("named" in self.cluster.features and host.supports("named"))
+        needed = len(listed) - named + ("named" in self.cluster.features and host.has_previous_release)
         if not needed <= allocated <= needed + stopped:
             yield f"{host.name} has allocated {allocated} addresses for {listed} and {stopped} stopped containers"
         veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
@@ -89,11 +89,7 @@ class _Expected:
                 for each in entries
                 for name, network in each["NetworkSettings"]["Networks"].items()
             ]
-            # Version 0.8.0 lists all containers under `weave`.
-            expected = [
-                (each.name, each.network if host.supports("named") else "weave", self.addresses[each.name])
-                for each in self.attached
-            ]
+            expected = [(each.name, each.network, self.addresses[each.name]) for each in self.attached]
             yield from _compare(f"{host.name}: the discovery socket", sorted(actual), sorted(expected))
 
     def lookups(self, client: Container, names: Collection[str]) -> list[str]:

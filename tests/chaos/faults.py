@@ -78,10 +78,8 @@ def _set(host: Host, _: int) -> None:
 
 
 def _upgrade(host: Host, _: int) -> None:
-    had_driver, host.has_previous_release = host.supports("named"), False
+    host.has_previous_release = False
     host.weave("upgrade", "--force")
-    if "named" in host.features and not had_driver:
-        host.create_named_network()
 
 
 def _restart_docker(host: Host, duration_s: int) -> None:

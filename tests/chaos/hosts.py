@@ -17,7 +17,6 @@ from tests.chaos.probes import Namespace
 from tests.docker.versions.both_dockers import unstarted_host
 from tests.docker.versions.docker_pair import DNS_SERVER, EXTERNAL
 from tests.support import releases
-from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
 from tests.support.machine import Machine
 from tests.support.namespace_machine import CONTROL_GROUPS
@@ -27,7 +26,7 @@ HOSTS = ("host1", "host2")
 """With the feature `nat`, the second one accepts no inbound connections."""
 EXTERNAL_NAME = "outside.example"
 SERVICE, SERVICE_PORT = "shop", 8080
-PREVIOUS_RELEASE = releases.VERSION_0_8_0
+PREVIOUS_RELEASE = releases.VERSION_0_9_0
 PREVIOUS_WEAVE = ("env", "PYTHONPATH=/opt/previous", "python3", "-P", "-m", "adapters.command.cli")
 PROCESSES = {
     "agent": "adapters.agent",
@@ -70,7 +69,6 @@ class Host:
     router: Router
     has_previous_release: bool
     directory: Path
-    features: Sequence[str]
 
     @property
     def address(self) -> str:
@@ -83,15 +81,6 @@ class Host:
     def weave(self, *args: str, data: bytes = b"") -> str:
         """Run a command of the installed release, which must succeed."""
         return self.machine(*(PREVIOUS_WEAVE if self.has_previous_release else ("weave",)), *args, data=data)
-
-    def supports(self, attachment: str) -> bool:
-        """Return whether the installed release can attach a container in this way."""
-        return attachment != "named" or not self.has_previous_release
-
-    def create_named_network(self) -> None:
-        """Also lease the first slot, which needs the other host."""
-        self.machine("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null", NAMED)
-        self.machine("docker", "run", "--rm", f"--net={NAMED}", IMAGE, "true")
 
     def plug_in(self) -> None:
         """Configure the network of a host that has just booted."""
@@ -180,8 +169,8 @@ class Cluster:
         if "expose" in self.features:
             host.weave("expose")
         host.machine("docker", "network", "create", "local")
-        if "named" in self.features and host.supports("named"):
-            host.create_named_network()
+        if "named" in self.features:
+            host.machine("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null", NAMED)
 
 
 @contextmanager
@@ -199,7 +188,7 @@ def boot(docker: str, directory: Path, features: Sequence[str], previous_host: s
             machine.name += name
             machine.dockerd_options = ("--live-restore",) if "live-restore" in features else ()
             hosts[name] = host = Host(
-                name, stack.enter_context(machine), router, name == previous_host, directory / name, features
+                name, stack.enter_context(machine), router, name == previous_host, directory / name
             )
             stack.callback(host.crash)
             host.plug_in()

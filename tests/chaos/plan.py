@@ -14,6 +14,8 @@ FEATURES = (
     *("policy", "service", "expose", "password", "lock", "shared-labels", "live-restore", "previous-release", "nat"),
     *ATTACHMENTS,
 )
+UPDATER, UPDATED_SHARE = "updater", 0.25
+"""The command that stands for `updater.py`, and its share of the commands for a running container."""
 SLOTS = 3
 """The most containers on a host that commands act on."""
 DURATIONS_S = (1, 1, 7, 7, 20)
@@ -31,14 +33,16 @@ class Step:
     """For a new container."""
     seed: int
 
-    def command(self, containers: Sequence[Container], round_number: int, *, is_previous_release: bool) -> str:
-        """Return a command that is valid for the container in this slot, or that creates one."""
+    def command(self, containers: Sequence[Container], round_number: int, *, may_update: bool) -> str:
+        """Return a command that is valid for the container in this slot, or that creates one.
+
+        The updater is safe only without version 0.9.0, which derives MAC addresses from IP addresses.
+        """
         rng, prefix = Random(self.seed), f"{self.host}-slot{self.slot}-"
         new_name = f"{prefix}{round_number}"
         container = next((container for container in containers if container.name.startswith(prefix)), None)
         if container is None:
-            kind = "plugin" if is_previous_release and self.attachment == "named" else self.attachment
-            return run_command(new_name, kind, rng.choice(ROLES), rng.choice(("no", "unless-stopped")))
+            return run_command(new_name, self.attachment, rng.choice(ROLES), rng.choice(("no", "unless-stopped")))
         name, attachment = container.name, ATTACHMENTS[container.attachment]
         choices = [f"rm -f {name}", f"rename {name} {new_name}"]
         if container.status == "paused":
@@ -46,10 +50,12 @@ class Step:
         elif attachment.network and attachment.network not in container.networks:
             choices += [f"network connect --alias={container.role} {attachment.network} {name}"] * 4
         elif container.status == "running":
+            # Docker 20.10 creates a container on one network only.
+            if may_update and list(container.networks) == [attachment.network] and rng.random() < UPDATED_SHARE:
+                return f"{UPDATER} {name}"
             choices += [f"{verb} {name}" for verb in ("stop", "kill", "restart", "restart", "pause")]
             choices += [f"network {'disconnect' if 'local' in container.networks else 'connect'} local {name}"]
-            # Version 0.8.0 gives no labels to a running container that is connected again.
-            if attachment.network and not is_previous_release:
+            if attachment.network:
                 choices.append(f"network disconnect {attachment.network} {name}")
         else:
             choices += [f"start {name}"] * 4

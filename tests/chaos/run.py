@@ -6,12 +6,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from tests.chaos import updater
 from tests.chaos.busy import keep_busy
 from tests.chaos.comparison import differences
 from tests.chaos.containers import ROLES, run_command
 from tests.chaos.faults import FAULTS, Outage
 from tests.chaos.hosts import Cluster, Host, boot
-from tests.chaos.plan import Plan, Round
+from tests.chaos.plan import UPDATER, Plan, Round
 
 AGREEMENT_TIMEOUT_S = 75.0
 """Longer than the agent's slowest repair, its sweep of the kernel every 60 s."""
@@ -36,8 +37,6 @@ class _Run:
         self._busy: list[str] = []
         for host_index, host in enumerate(cluster.hosts.values()):
             for index, attachment in enumerate(plan.attachments, host_index):
-                if not host.supports(attachment):
-                    continue
                 self._busy.append(f"{host.name}-busy-{attachment}")
                 host.machine(
                     *run_command(self._busy[-1], attachment, ROLES[index % len(ROLES)], "unless-stopped").split()
@@ -55,7 +54,7 @@ class _Run:
                 results = []
                 for step in round_.steps:
                     host = cluster.hosts[step.host]
-                    command = step.command(containers, number, is_previous_release=host.has_previous_release)
+                    command = step.command(containers, number, may_update=self._plan.previous_host is None)
                     results.append(pool.submit(_run_command, host, command, step.delay_s))
                 # A machine dies with the thread that booted it, so the fault runs in this one.
                 time.sleep(round_.delay_s)
@@ -72,7 +71,7 @@ class _Run:
         """Check that all hosts can still attach containers, and that nothing is left when all are removed."""
         _print("finally: one more container of each kind, then none")
         for host in self._cluster.hosts.values():
-            for attachment in filter(host.supports, self._plan.attachments):
+            for attachment in self._plan.attachments:
                 host.machine(*run_command(f"{host.name}-last-{attachment}", attachment, "db", "no").split())
         self._await_agreement()
         # The doctor takes too long to run in every round.
@@ -100,7 +99,11 @@ class _Run:
 def _run_command(host: Host, command: str, delay_s: float) -> bool:
     time.sleep(delay_s)
     _print(f"  {host.name}: {command}")
-    result = host.machine.try_run(*command.split())
+    program, *args = command.split()
+    if program == UPDATER:
+        result = host.machine.try_run("python3", "-", *args, data=Path(updater.__file__).read_bytes())
+    else:
+        result = host.machine.try_run(program, *args)
     if result.returncode:
         _print(f"  {host.name}: {command}: exit status {result.returncode}: {result.stderr.strip()}")
     return result.returncode == 0
