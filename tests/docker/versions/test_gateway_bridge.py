@@ -1,4 +1,4 @@
-"""Docker's gateway bridge on a daemon that keeps published ports on 127.0.0.1, and has no userland proxy."""
+"""A host with a VPN, whose Docker daemon keeps published ports on 127.0.0.1, and has no userland proxy."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from tests.support.busybox import IMAGE
 from tests.support.waiting import eventually
 
 PUBLIC = "198.18.9.1"
+VPN_WARNING = "--network-range 10.48.0.0/12 contains this host's route 10.56.0.0/16"
 
 
 def test_advice_of_the_doctor_keeps_ports_local_and_projects_isolated(tmp_path: Path) -> None:
@@ -23,12 +24,14 @@ def test_advice_of_the_doctor_keeps_ports_local_and_projects_isolated(tmp_path: 
 
     with host:
         host("ip", "address", "add", PUBLIC, "dev", "lo")
-        host("weave", "launch")
+        host("ip", "route", "add", "10.56.0.0/16", "dev", "lo", "table", "52")
+        assert VPN_WARNING in host.try_run("weave", "launch").stderr
         for name, ports in (("shop", ("-p8080:80", "-p0.0.0.0:8081:80")), ("blog", ())):
             host("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null", name)
             host("docker", "run", "-d", f"--name={name}", f"--net={name}", *ports, IMAGE, "httpd", "-f")
         eventually(lambda: connects(PUBLIC, 8080), "the open port")
         advice = host.try_run("weave", "doctor").stdout
+        assert VPN_WARNING in advice
         host("docker", "stop", "-t0", "shop", "blog")
         host("sh", "-ec", re.search(r"'(docker network rm [^']+)'", advice)[1])
         host("docker", "start", "shop", "blog")

@@ -9,6 +9,7 @@ import json
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,7 @@ import pytest
 from core.defaults import NETWORK_RANGE
 from core.networks.claims import candidates
 from core.types import subnet_of
+from datapath.devices.gratuitous_arp import ANNOUNCEMENTS, ETHERTYPE_ARP, announcement
 from datapath.netns import run_in
 from tests.docker.versions.both_dockers import DOCKERS
 from tests.docker.versions.docker_pair import Pair, address_of, docker_pair, remove_containers
@@ -23,6 +25,7 @@ from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docs import proxy_images
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
+from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains, eventually_equal
 
 CREATE = ("docker", "network", "create", "--driver=weavenet", "--ipam-driver=null")
@@ -91,9 +94,13 @@ def test_broadcast_and_multicast_reach_only_the_members(pair: Pair) -> None:
                 sockets[name].recv(100)
 
 
-def listen(host: DockerHost, container: str, address: str) -> socket.socket:
+def open_socket(host: DockerHost, container: str, *kind: int) -> socket.socket:
     pid = host("docker", "inspect", "-f", "{{.State.Pid}}", container)
-    sock = run_in(Path(f"/proc/{host.pid}/root/proc/{pid}/ns/net"), lambda: socket.socket(type=socket.SOCK_DGRAM))
+    return run_in(Path(f"/proc/{host.pid}/root/proc/{pid}/ns/net"), lambda: socket.socket(*kind))
+
+
+def listen(host: DockerHost, container: str, address: str) -> socket.socket:
+    sock = open_socket(host, container, socket.AF_INET, socket.SOCK_DGRAM)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
     sock.setsockopt(socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton(GROUP) + socket.inet_aton(address))
     sock.bind(("", PORT))
@@ -120,6 +127,49 @@ def test_commands_know_the_names_on_these_networks(pair: Pair) -> None:
         eventually_contains(lambda: exported.stderr + one("weave", "service", "ls"), "also join the network weave")
     finally:
         one.try_run("weave", "service", "rm", "sql")
+
+
+def test_dns_add_and_detach_find_a_container_by_its_endpoint(pair: Pair) -> None:
+    host = pair[0]
+    start(host, "web", "shop")
+    host("weave", "dns-add", "web", "-h", "www.weave.local")
+    assert "docker network disconnect shop web" in refusal(host, "weave", "detach", "web")
+    host("docker", "restart", "-t0", "web")
+    eventually_equal(lambda: host("weave", "dns-lookup", "www"), address_of(host, "web", "shop"))
+    host("docker", "network", "disconnect", "shop", "web")
+    eventually_equal(lambda: host("weave", "dns-lookup", "www"), "")
+
+
+def test_next_holder_of_an_address_has_its_own_mac_address_and_announces_it_repeatedly(pair: Pair) -> None:
+    one, two = pair
+    start(two, "client", "shop")
+    start(one, "old", "shop")
+    address, show_mac = address_of(one, "old", "shop"), ("cat", "/sys/class/net/eth0/address")
+    old_mac = one("docker", "exec", "old", *show_mac)
+    one("docker", "rm", "-f", "old")
+    with open_socket(two, "client", socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETHERTYPE_ARP)) as sock:
+        sock.settimeout(TIMEOUT_S)
+        start(one, "new", "shop")
+        mac = one("docker", "exec", "new", *show_mac)
+        assert (address_of(one, "new", "shop"), mac == old_mac) == (address, False)
+        expected = announcement(bytes.fromhex(mac.replace(":", "")), ip_address(address))
+        # The first `ANNOUNCEMENTS` are sent together, and may be lost together.
+        for _ in range(ANNOUNCEMENTS + 1):
+            while sock.recv(len(expected)) != expected:
+                pass
+    two("docker", "exec", "client", "ping", "-c1", "-w60", address)
+
+
+def test_refused_restart_is_reported_and_retried(pair: Pair) -> None:
+    host, subnet = pair[0], str(next(candidates(subnet_of(NETWORK_RANGE), "lan")))
+    start(host, "web", "lan", "--restart=always")
+    host("ip", "route", "add", subnet, "dev", "eth0")
+    try:
+        host("sh", "-c", "kill -KILL $(docker inspect -f {{.State.Pid}} web)")
+        eventually_contains(lambda: host("weave", "ls"), "web is down, because its restart was refused")
+    finally:
+        host("ip", "route", "delete", subnet)
+    eventually(lambda: host.running() == ["web"] and "refused" not in host("weave", "ls"), "the retry")
 
 
 def test_traefik_serves_two_projects_that_each_have_a_private_db(pair: Pair) -> None:
