@@ -153,6 +153,7 @@ from core.services.name_conflicts import NameConflicts
 from core.services.services import Services
 from core.types import Instant, PeerName, RequestId
 from core.views.status import Status
+from core.views.why.connection import ConnectionExplainer
 from crdt.store import Joined, Pool, Store
 
 # Each takes the event, or request and command, of its key. Mypy cannot express that, so the parameter is `Any`.
@@ -418,6 +419,7 @@ class Replica:
     def _list_command_handlers(self) -> CommandHandlers:
         """Return the handler of each command type."""
         requests, names, services = self._address_requests, self.names, self.services.commands
+        connections = ConnectionExplainer(self._context, self.zone, self._relays, self.policy, self.describe)
         return {
             Connect: self.mesh.dialler.connect,
             Forget: self.mesh.dialler.forget,
@@ -441,7 +443,8 @@ class Replica:
             LookupSavedSettings: self.attachments.look_up_saved_settings,
             **dict.fromkeys((ServiceSet, ServiceBind, ServiceRemove), services.perform),
             SetWorkload: self._workloads.publish,
-            **dict.fromkeys((PolicySet, PolicyRemove, PolicyExplain, PolicyDropsExplain), self.policy.perform),
+            **dict.fromkeys((PolicySet, PolicyRemove, PolicyDropsExplain), self.policy.perform),
+            PolicyExplain: connections.perform,
             **dict.fromkeys(get_args(LockCommand), self._lock_commands.perform),
         }
 
