@@ -178,7 +178,15 @@ def _operands(parsed: Arguments, *required: str) -> list[str]:
 def _problem(arg: str) -> str:
     if is_address(arg):
         return f"{arg} is in the wrong position; addresses must come first"
-    if "/" in arg or not arg.rpartition("net:")[2].removeprefix("ip:"):
+    name = arg.removeprefix("net:").removeprefix("ip:")
+    is_numeric = re.fullmatch(r"[\d.]+|[0-9a-fA-F.]*:[0-9a-fA-F:.]*", name)
+    if arg.startswith("net:") and not is_numeric and re.fullmatch(r"[\w.-]+", name):
+        return (
+            f"net: takes a subnet, not the name of a Docker network. A container joins {name} with 'docker network "
+            "connect'; this host with 'weave expose ADDRESS/PREFIX', using the first address of its subnet (see "
+            "'weave ls')"
+        )
+    if not is_numeric:
         return f"{arg} is not an address; use a form such as 10.2.1.5/24, net:10.2.1.0/24 or net:default"
     return f"{arg} has no prefix length; try {arg}/{64 if _is_ipv6(arg) else 24}"
 

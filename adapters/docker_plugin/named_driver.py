@@ -17,7 +17,7 @@ from core.types import cidr_of
 NULL_SPACE = "null"
 """The address space of Docker's `null` IPAM driver."""
 USE_NULL = "create it with '--ipam-driver null', or in Compose with 'ipam: {driver: \"null\"}'"
-FIXED = "for fixed subnets and addresses, use the driver weavemesh"
+FIXED = "for fixed subnets and addresses, use the driver weavemesh, or let 'weave compose-up' keep the bridge"
 NO_IPV6 = "the driver weavenet does not support IPv6: remove --ipv6, or 'enable_ipv6' in Compose"
 
 
@@ -49,7 +49,9 @@ class NamedNetworkDriver(NetworkDriver):
         if text(interface, "AddressIPv6"):
             raise PluginError(NO_IPV6)
         if text(interface, "Address"):
-            raise PluginError(f"the driver weavenet chooses addresses itself: remove --ip or 'ipv4_address'; {FIXED}")
+            raise PluginError(
+                f"the driver weavenet chooses addresses itself, so it refuses --ip and 'ipv4_address'; {FIXED}"
+            )
         name = await self._name_of(network)
         mac, response = mac_for(endpoint, interface)
         is_wanted = await self._wants_multicast(network)

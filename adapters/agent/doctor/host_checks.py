@@ -21,19 +21,19 @@ from pathlib import Path
 from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
-from adapters.shared import etc_default_weave, saved_config, systemd_unit
+from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, send_request
 from adapters.shared.agent_process import MARKER, last_options, running_pid
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.resolv_conf import servers_of
 from adapters.shared.dns.sockets import socket_address
+from adapters.shared.launch.advice import launch_advice
 from adapters.shared.launch.arguments import NO_RESTART, in_effect
 from adapters.shared.launch.dropped_options import relaunch_command
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
-from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.problems import TIMEOUT_S, fetch_notices, fetch_problems
 from core.health.diagnostic import ERROR, OK, WARNING, Finding, ReportedProblem
 from core.health.problems import Problem
@@ -76,7 +76,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             text = f"the process is running, but does not respond on {settings.socket}"
             yield Finding(ERROR, "agent", text, f"unless it is still starting, {RESTART}")
         else:
-            yield Finding(WARNING, "agent", str(error), _launch_advice(settings))
+            yield Finding(WARNING, "agent", str(error), launch_advice(settings.data))
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
@@ -86,15 +86,6 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
-
-
-def _launch_advice(settings: Settings) -> str:
-    """Return how to start the agent. On a host that was never launched, `--resume` would start an open network."""
-    data = settings.data
-    is_unreadable = os.path.isdir(data) and not os.access(data, os.X_OK)
-    if is_unreadable or saved_config.exists(data) or os.path.exists(data / JOURNAL_FILE):
-        return "start it with 'weave launch --resume'"
-    return "start a new network with 'weave launch --secure', or run the command that 'weave token' prints on a member"
 
 
 def _running_agent(settings: Settings) -> Iterator[Finding]:
@@ -294,7 +285,7 @@ def _disk(settings: Settings) -> Finding:
     while not os.path.exists(directory):
         directory = directory.parent
     free = shutil.disk_usage(directory).free
-    if not os.access(directory, os.W_OK):
+    if os.geteuid() == 0 and not os.access(directory, os.W_OK):
         return Finding(ERROR, "disk", f"{directory} is not writable", "make it writable for root, or use --data-dir")
     text = f"{free >> 20} MiB are free for the journal in {settings.data}"
     if free < FREE_MIN_BYTES:

@@ -181,7 +181,7 @@ def _ignored_address(container: DockerContainer, networks: Networks) -> Reported
                 f"{container.name} has {settings.address} on the network {network.name}: Docker has ignored its "
                 f"requested address {settings.static_address}, because the driver weavenet chooses addresses itself"
             )
-            advice = "remove --ip or 'ipv4_address'; for fixed addresses, use the driver weavemesh"
+            advice = "for --ip or 'ipv4_address', use a network of the driver weavemesh, or a bridge"
             return warning(Problem.ADDRESS_IGNORED, "containers", text, advice, subject=container.name)
     return None
 

@@ -54,6 +54,8 @@ def test_invalid_arguments_are_a_usage_error(command_line: str) -> None:
         (attach, "--without-dns 10.2.1.5/24 web", "addresses must come first"),
         (attach, "10.2.1.5/ web", "10.2.1.5/ is not an address"),
         (attach, "net: web", "net: is not an address"),
+        (attach, "ip:db web", "is not an address"),
+        (expose, "net:shop_default", "not the name of a Docker network"),
         (attach, "--add-host a:b web", "'b' is not an IP address"),
         (attach, "web shop", "unexpected argument 'shop'"),
         (detach, "10.2.1.5 web", "weave detach: 10.2.1.5 has no prefix length"),
