@@ -5,6 +5,7 @@ Each function takes the command's arguments, prints its own output, and returns 
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 from collections.abc import Iterator
@@ -20,7 +21,6 @@ from adapters.command.common import (
 )
 from adapters.shared import agent_process, systemd_unit
 from adapters.shared.agent_client import AgentError, query
-from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import (
     AGENT,
     COMMAND,
@@ -232,12 +232,12 @@ def _save_configuration(runtime: Path) -> bool:
 def _warn_of_interruption() -> None:
     """Warn about the traffic between hosts that ends with the agent; in a script, only if it ends at once."""
     try:
-        router = fetch_peers(control_socket(), timeout_s=WARNING_TIMEOUT_S)["Router"]
-    except AgentError:
+        hosts = json.loads(query(control_socket(), "/hosts", timeout_s=WARNING_TIMEOUT_S))
+    except (AgentError, ValueError):
         # An agent that does not respond must still be stopped.
         return
-    links = [item for item in router["Connections"] if item["State"] == "established"]
-    if in_userspace := sum(item["Attrs"].get("name") != "fastdp" for item in links):
+    links = [host for host in hosts if host["Transport"]]
+    if in_userspace := sum(host["Transport"] != "fastdp" for host in links):
         warn(TRAFFIC_STOPS.format(f"now on {in_userspace} of {len(links)} connections, which the sleeve carries"))
     elif links and is_terminal():
         warn(TRAFFIC_STOPS.format("in about a minute"))

@@ -366,13 +366,13 @@ class Agent:
 
         try:
             connections = json.loads(await self._request("GET", "/peers"))["Router"]["Connections"]
-            failures = [f"{item['Address']}: {item['Info']}" for item in connections if item["State"] != "established"]
+            failures = [item["Address"] for item in connections if item["State"] != "established"]
         except (AgentError, ValueError, LookupError, TypeError):
             return ""
         if not failures or len(failures) < len(connections):
             return ""
         return (
-            f"the container cannot be attached yet, because this host has not reached any other host ({failures[0]}); "
+            f"the container cannot be attached yet, because this host has not reached any other host (such as {failures[0]}); "
             "check that the peer is up and that its ports are open, and see 'weave doctor'"
         )
 

@@ -21,7 +21,6 @@ class Connection(TypedDict):
 
     Address: str
     State: str
-    Attrs: dict[str, object]
 
 
 class Link(TypedDict):

@@ -11,7 +11,10 @@ from adapters.command.docker_queries import containers_by_network
 from adapters.command.docker_release import release_networks
 from adapters.shared.last_launch import settings_of
 from adapters.shared.options.docker_plugin import LOCAL, DriverSocket, PluginOptions
+from core.views.hosts import hosts
 from tests.unit.adapters.command.fake_servers import FakeHost, Refusal
+from tests.unit.core.views.history import past_of
+from tests.unit.core.views.topology_map.facts import ANN, BOB, Hosts
 
 ID = "0123456789ab" + "c" * 52
 NETWORKS = (
@@ -81,8 +84,10 @@ def test_stop_says_when_traffic_ends(
     warnings: list[str] = []
     monkeypatch.setattr(lifecycle, "warn", warnings.append)
     monkeypatch.setattr(lifecycle, "is_terminal", lambda: is_terminal)
-    links = [{"State": "established", "Attrs": {"name": transport}}, {"State": "failed", "Attrs": {}}]
-    fake_host.agent.responses["GET /peers"] = {"Router": {"Connections": links}}
+    sample = Hosts()
+    sample.link(ANN, BOB, transport)
+    past = past_of(sample)
+    fake_host.agent.responses["GET /hosts"] = hosts(past.describe(), past.context.facts)
     lifecycle._warn_of_interruption()
     assert [text in warning for warning in warnings] == [True] * bool(text)
 

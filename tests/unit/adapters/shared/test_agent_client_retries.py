@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts, NotRunning, Refused
+from adapters.shared.agent_queries import Connection
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
@@ -93,7 +94,7 @@ def test_http_400_from_the_agent_is_raised_as_a_refusal(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("states", "text"),
     [
-        (["failed"], r"not reached any other host \(host1:6783: refused\)"),
+        (["failed"], r"not reached any other host \(such as host1:6783\)"),
         (["failed", "established"], "did not respond"),
         ([], "did not respond"),
     ],
@@ -102,7 +103,7 @@ def test_allocation_that_times_out_says_if_no_peer_was_reached(tmp_path: Path, s
     async def handler(request: web.Request) -> web.Response:
         if request.path != "/peers":
             await asyncio.Event().wait()
-        connections = [{"Address": "host1:6783", "State": state, "Info": "refused"} for state in states]
+        connections = [Connection(Address="host1:6783", State=state) for state in states]
         return web.json_response({"Router": {"Connections": connections}})
 
     async def main() -> None:
