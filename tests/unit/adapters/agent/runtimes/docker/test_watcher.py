@@ -28,6 +28,7 @@ class Host:
 
     def __init__(self) -> None:
         self.exists, self.inspections, self.reports = True, 0, list[Event]()
+        self.networks: dict[str, object] = {}
         self.watcher = ContainerWatcher(self, Describer("weave.local."), self.reports.append, lambda *_: None)
 
     async def existing(self) -> tuple[str, ...]:
@@ -37,7 +38,17 @@ class Host:
         self.inspections += 1
         if not self.exists:
             raise Missing(404, name)
-        return parse_container({"Id": ID, "Name": "/web", "State": {"Running": True}, "Config": {}})
+        return parse_container(
+            {"Id": ID, "Name": "/web", "State": {"Running": True}, "NetworkSettings": {"Networks": self.networks}}
+        )
+
+    async def summary(self, container: str) -> DockerContainer:
+        if container != ID:
+            raise Missing(404, container)
+        return parse_container({"Id": ID, "Name": "/listed"})
+
+    async def network(self, name: str) -> dict[str, str]:
+        return {"Name": name, "Driver": "weavenet"}
 
     async def after(self, action: str, kind: str = "container", **attributes: str) -> list[object]:
         self.watcher.on_event(DockerEvent(kind, action, ID, {"container": ID, **attributes}))
@@ -128,5 +139,31 @@ def test_recreated_network_has_its_new_driver() -> None:
         host.driver = "weavenet"
         await host.after("create", "network")
         assert await host.is_new_container_on_named_network()
+
+    run(test)
+
+
+def test_without_its_files_a_container_is_described_from_the_list_with_a_warning(tmp_path: Path) -> None:
+    async def test() -> None:
+        host = Host()
+        await host.watcher.join(join(tmp_path)._replace(directory=str(tmp_path / "hidden")))
+        assert await host.reported() == [ContainerStarted(ID), ("listed", "ready")]
+        assert [problem.kind for problem in host.watcher.problems()] == ["docker-files-unreadable"]
+        await host.watcher.join(join(tmp_path))
+        assert not host.watcher.problems()
+
+    run(test)
+
+
+def test_requested_address_that_docker_has_ignored_is_reported_until_the_container_is_gone() -> None:
+    async def test() -> None:
+        host = Host()
+        for requested, count in (("", 0), ("10.48.0.16", 0), ("10.48.0.5", 1)):
+            host.networks["shop"] = {"IPAddress": "10.48.0.16", "IPAMConfig": {"IPv4Address": requested}}
+            await host.after("start")
+            assert len(host.watcher.problems()) == count
+        host.exists = False
+        await host.after("destroy")
+        assert not host.watcher.problems()
 
     run(test)
