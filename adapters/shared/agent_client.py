@@ -372,7 +372,7 @@ class Agent:
         if not failures or len(failures) < len(connections):
             return ""
         return (
-            f"the container cannot be attached yet, because this host has not reached any other host (such as {failures[0]}); "
+            f"cannot attach the container yet: this host has not reached any other host (such as {failures[0]}); "
             "check that the peer is up and that its ports are open, and see 'weave doctor'"
         )
 
