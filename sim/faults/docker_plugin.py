@@ -24,6 +24,7 @@ from core.effects import Answer, Ok
 from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Event, Free
 from core.facts.keys import name_key, read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
+from core.kernel.ifnames_and_macs import mac_of_endpoint
 from core.types import RequestId, address_of, is_v4
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.state import User
@@ -53,7 +54,7 @@ RENAMED, SIGNALLED, ON_BRIDGE = 0.2, 0.1, 0.5
 """Probabilities that a change also renames or signals a container, and that a new one is also on `BRIDGE`."""
 NETWORKS = ("shop_default", "blog121_default", "proxy")
 """The first two have the same hash, so they conflict if they are created apart."""
-REPLICAS, ON_NETWORKS_MAX = (1, 1, 1, 1, 1, 2, 2, 17), 20
+REPLICAS, ON_NETWORKS_MAX = (*[1] * 20, *[2] * 8, 17), 20
 """How many containers a host starts at once on a named network, and how many it runs on all of them."""
 POSITIONS = (0, 0, 0, 0, 0, 1, 1, 2, 3, 17)
 """The preferred addresses. Some collide, and the last one is in a second slot."""
@@ -205,16 +206,16 @@ class _Start:
             self.user.addresses = (cidr.partition("/")[0],)
             self._join(cidr)
 
-        event = AttachRequested(RequestId(0), self.user.endpoint, IFNAME, "", (), True, network=self.user.network)
-        self._send(
-            "join-network", lambda request: replace(event, request=request, position=self.container.position), joined
-        )
+        self._send("join-network", self._attach, joined)
 
     def _create_endpoint(self, cidr: str) -> None:
-        name = self.user.endpoint
-        self._send(
-            "create-endpoint", lambda request: AttachRequested(request, name, IFNAME, "", (cidr,), True), self._join
-        )
+        self._send("create-endpoint", lambda request: self._attach(request, cidr), self._join)
+
+    def _attach(self, request: RequestId, *cidrs: str) -> AttachRequested:
+        name, network, position = self.user.endpoint, self.user.network, self.container.position
+        # Real IDs are random, but a scenario may use one name on several hosts.
+        mac = mac_of_endpoint(f"{self.host.index}/{name}")
+        return AttachRequested(request, name, IFNAME, "", cidrs, True, mac=mac, network=network, position=position)
 
     def _join(self, _response: str) -> None:
         ours, *others = self.container.created.endpoints
@@ -401,6 +402,7 @@ def _report_exited(simulation: Simulation, host: Host) -> None:
         if not container.is_kept:
             simulation.docker.change_on_network(host, description.id, None)
         elif description.state != STOPPED:
+            container.stopped_us = simulation.world.now_us
             container.created = replace(container.created, name=description.name)
             simulation.docker.change_on_network(host, description.id, container.created)
 

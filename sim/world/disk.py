@@ -53,6 +53,8 @@ class Disk:
         """The maximum added latency of a transaction."""
         self.has_forgotten = False
         """Whether durable state was lost, and the agent has not restarted since."""
+        self.lifetime = object()
+        """Identifies the journal. It is replaced whenever durable state is lost."""
         self.torn_count = 0
         """Number of torn records that recovery dropped."""
         self._peer = peer
@@ -208,7 +210,7 @@ class Disk:
         return True
 
     def _replace(self, synced: Store) -> None:
-        self.has_forgotten = True
+        self.has_forgotten, self.lifetime = True, object()
         self._synced = synced
         self._tail, self._waiting, self._in_progress = [], [], []
         self._reached.clear()
@@ -236,7 +238,8 @@ class Disk:
         for persist in self._cache[:kept]:
             self._merge(self._platter, persist)
         self._synced, self._platter, self._cache = self._platter, self._platter.copy(), []
-        self.has_forgotten = self.has_forgotten or is_lost
+        if is_lost:
+            self.has_forgotten, self.lifetime = True, object()
         return is_lost
 
     def _merge(self, store: Store, persist: Persist) -> None:

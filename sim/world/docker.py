@@ -39,6 +39,7 @@ class PluginContainer:
     starts: int = 0
     address: str = ""
     """That of its latest run."""
+    stopped_us: int = 0
     is_kept: bool = False
     """Whether it has run, and has not been removed."""
 

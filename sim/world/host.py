@@ -118,6 +118,8 @@ class Host:
     """The agent; None while it is down."""
     life: int = 0
     """Incremented at each start and crash, which invalidates the events scheduled for the previous process."""
+    started_us: int = 0
+    """When its agent last started."""
     crash_plan: CrashPlan | None = None
     is_powered_off: bool = False
     links: dict[LinkId, tuple[Connection, End]] = field(default_factory=dict)

@@ -49,6 +49,7 @@ from core.kernel.subnets import FREE, IsolatedSubnet
 from core.ordered_set import OrderedSet
 from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of
+from sim.world.packet_filter import PacketFilter
 from sim.world.packets import Branch, EndpointId, Exit, PacketTrace, Place, Plug, Tables
 
 RETRY_MS = 100
@@ -126,6 +127,8 @@ class FakeKernel:
 
     def addresses_of(self, endpoint: EndpointId) -> tuple[str, ...]:
         """Return the addresses on an interface, as CIDRs."""
+        if isinstance(pair := self._objects.get(("pair", *endpoint)), LibnetworkVeth):
+            return pair.addresses
         items = (item for item in self._objects.values() if isinstance(item, ContainerAddress))
         return tuple(item.cidr for item in items if (item.container, item.ifname) == endpoint)
 
@@ -267,7 +270,7 @@ class FakeKernel:
             return RetryLater(RETRY_MS, f"{' '.join(item.key)}: no {missing}")
         if isinstance(present, VxlanPort) and isinstance(item, VxlanPort) and present.port != item.port:
             return Refused(f"{item.name} exists and is not our overlay device", "remove or rename it")
-        if isinstance(item, ContainerVeth):
+        if isinstance(item, ContainerVeth | LibnetworkVeth):
             self._ensure_pair(item, present)
         if isinstance(item, Tunnel) and isinstance(present, Tunnel) and item.session != present.session:
             is_proved = present.session in self.answered
@@ -277,10 +280,13 @@ class FakeKernel:
         self._objects[item.key] = item
         return Done()
 
-    def _ensure_pair(self, item: ContainerVeth, present: KernelObject | None) -> None:
+    def _ensure_pair(self, item: ContainerVeth | LibnetworkVeth, present: KernelObject | None) -> None:
         self._without_program.discard(item.key)
         self._off_bridge.discard(item.key)
-        if isinstance(present, ContainerVeth) and (present.netns, present.mac) == (item.netns, item.mac):
+        inner = (item.netns, item.mac) if isinstance(item, ContainerVeth) else None
+        if isinstance(present, LibnetworkVeth) or (
+            isinstance(present, ContainerVeth) and (present.netns, present.mac) == inner
+        ):
             return
         if present is not None:
             self._remove(present)
@@ -288,7 +294,7 @@ class FakeKernel:
         self._interfaces[item.key] = self._last_interface
 
     def _remove(self, item: KernelObject) -> OpResult:
-        if isinstance(item, ContainerVeth):
+        if isinstance(item, ContainerVeth | LibnetworkVeth):
             # A redirect to the deleted interface would drop the frame.
             gone = self._interfaces.get(item.key, 0)
             for mac in [mac for mac, entry in self.macs.items() if not entry.peer and entry.ifindex == gone]:
@@ -371,6 +377,8 @@ class FakeKernel:
         hops: dict[int, Exit] = {}
         trees: dict[int, Branch] = {}
         plugs: dict[int, Plug] = {}
+        subnets: list[str] = []
+        ports: dict[EndpointId, PolicyPort] = {}
         for key, item in self._objects.items():
             match item:
                 case Identity():
@@ -384,10 +392,14 @@ class FakeKernel:
                 case BroadcastTree():
                     exits = tuple(Exit(address, child, child in item.sleeved) for child, address in item.children)
                     trees[item.source] = Branch(item.parent, exits, item.parent_number or 0)
-                case ContainerVeth():
+                case IsolatedSubnet():
+                    subnets.append(item.subnet)
+                case PolicyPort():
+                    ports[item.container, item.ifname] = item
+                case ContainerVeth() | LibnetworkVeth():
                     endpoint = (item.container, item.ifname)
                     ifindex = self._interfaces[key]
-                    is_up = ("up", *endpoint) in self._objects
+                    is_up = isinstance(item, LibnetworkVeth) or ("up", *endpoint) in self._objects
                     plugs[ifindex] = Plug(
                         endpoint,
                         item.mac,
@@ -395,7 +407,9 @@ class FakeKernel:
                         is_up,
                         key not in self._off_bridge,
                         key not in self._without_program,
+                        item.membership,
                     )
         accepted = tuple(tunnel.address for tunnel in self.tunnels() if tunnel.tries_fastdp)
         arp = (DirectedArp().key in self._objects, self.holders)
-        return Tables(number, has_port, is_joined, hops, trees, plugs, self.macs, has_tap, accepted, *arp)
+        rules = PacketFilter(tuple(subnets), ports, self.policy)
+        return Tables(number, has_port, is_joined, hops, trees, plugs, self.macs, has_tap, accepted, *arp, rules)

@@ -7,7 +7,8 @@ Forwarding takes no time, so tables do not change while a frame is in flight. `s
 entries that the programs would learn from the frame, and the caller applies them.
 
 Not modelled: frame sizes, fragments, ICMP errors, NAT, several MAC addresses behind one container interface (endpoint),
-and the bridge's own learning, which has no effect because every endpoint has a static entry.
+and the bridge's own learning, which has no effect because every endpoint has a static entry. Only IP packets are
+filtered (`packet_filter`); other frames test forwarding alone.
 """
 
 from __future__ import annotations
@@ -16,6 +17,9 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from core.kernel.subnets import FREE, Membership
+from sim.world.packet_filter import Packet, PacketFilter
 
 TTL = 64
 SLEEVE_TTL = 63
@@ -68,7 +72,8 @@ class Plug:
     is_plugged: bool
     """Whether the host end is up and attached to the bridge."""
     has_program: bool
-    """Whether the `from_container` program is attached."""
+    """Whether the programs `from_container` and `to_container` are attached."""
+    membership: Membership = FREE
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +112,7 @@ class Tables:
     directs_arp: bool = False
     holders: Mapping[str, int] = field(default_factory=dict)
     """The short id of the host on which each IPv4 address was last seen; 0 for this host."""
+    filter: PacketFilter = field(default_factory=PacketFilter)
 
     def plug_of(self, endpoint: EndpointId) -> Plug | None:
         """Return the interface of an endpoint."""
@@ -124,11 +130,12 @@ class Arp(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """An Ethernet frame, reduced to its MAC addresses and any ARP payload."""
+    """An Ethernet frame, reduced to its MAC addresses and any ARP or IP payload."""
 
     source: str
     target: str
     arp: Arp | None = None
+    packet: Packet | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,12 +238,21 @@ class _Walk:
             self._to_bridge(host, plug)
 
     def _from_container(self, host: int, plug: Plug) -> None:
-        here = self._tables[host]
+        here, packet = self._tables[host], self._frame.packet
+        if packet and not here.filter.may_say(plug.membership, packet):
+            self._drop(host, "subnet", _name(plug))
+            return
+        if packet and here.filter.is_forged(plug.endpoint, packet):
+            self._drop(host, "forged", _name(plug))
+            return
         self._learn(host, Place(0, plug.ifindex))
+        if packet and not here.filter.may_send(plug.endpoint, packet, is_group=self._is_group):
+            self._drop(host, "policy", _name(plug))
+            return
         if not self._is_group:
             self._learn_holder(host, 0)
         entry = None if self._is_group else self._look_up_mac(host)
-        if entry is None or (not entry.peer and entry.ifindex == plug.ifindex):
+        if entry is None or (not entry.peer and (entry.ifindex == plug.ifindex or not self._is_direct(host, entry))):
             self._to_bridge(host, plug)
         elif not entry.peer:
             self._redirect(host, entry.ifindex)
@@ -261,11 +277,16 @@ class _Walk:
         if self._is_group or known:
             for plug in others if self._is_group else known[-1:]:
                 if plug is not source:
-                    self._deliver(host, plug)
+                    self._deliver(host, plug, is_filtered=plug.has_program)
         if known and not is_from_overlay:
             self._learn_holder(host, 0)
         if (self._is_group or not known) and here.is_joined and not is_from_overlay:
             self._vxlan_out(host)
+
+    def _is_direct(self, host: int, entry: Place) -> bool:
+        here, packet = self._tables[host], self._frame.packet
+        plug = here.plugs.get(entry.ifindex)
+        return packet is None or plug is None or here.filter.is_direct(plug.endpoint, packet)
 
     def _redirect(self, host: int, ifindex: int) -> None:
         """Deliver the frame directly into a container, regardless of its MAC address, like `bpf_redirect_peer`."""
@@ -273,14 +294,19 @@ class _Walk:
         if plug is None:
             self._drop(host, "gone", f"interface {ifindex}")
         else:
-            self._deliver(host, plug)
+            self._deliver(host, plug, is_filtered=True)
 
-    def _deliver(self, host: int, plug: Plug) -> None:
+    def _deliver(self, host: int, plug: Plug, *, is_filtered: bool) -> None:
+        rules, packet = self._tables[host].filter, self._frame.packet if is_filtered else None
         if not plug.is_up:
             self._drop(host, "down", _name(plug))
-            return
-        where = (host, plug.endpoint)
-        self.copies[where] = self.copies.get(where, 0) + 1
+        elif packet and not rules.may_hear(plug.membership, packet, is_group=self._is_group):
+            self._drop(host, "subnet", _name(plug))
+        elif packet and not rules.may_receive(plug.endpoint, packet):
+            self._drop(host, "policy", _name(plug))
+        else:
+            where = (host, plug.endpoint)
+            self.copies[where] = self.copies.get(where, 0) + 1
 
     # Between hosts.
 
@@ -333,7 +359,7 @@ class _Walk:
             self._learn(host, Place(source, 0))
             self._learn_holder(host, source)
             self._count(host)
-            if entry is not None and not entry.peer and entry.ifindex:
+            if entry is not None and not entry.peer and entry.ifindex and self._is_direct(host, entry):
                 self._redirect(host, entry.ifindex)
             else:
                 self._from_overlay(host)

@@ -18,6 +18,7 @@ from core.types import Address, cidr_of
 from sim.world.host import Host
 from sim.world.kernel import FakeKernel
 from sim.world.names import address_of
+from sim.world.packet_filter import Packet
 from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
 from sim.world.tcp_connections import Network
 from sim.world.tunnels import Tunnels
@@ -74,14 +75,16 @@ class Traffic:
             replies += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
         return tuple(replies)
 
-    def send(self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None) -> PacketTrace:
+    def send(
+        self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None, *, packet: Packet | None = None
+    ) -> PacketTrace:
         """Send one frame to a MAC address."""
         tables = [other.kernel.tables() for other in self._hosts]
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
         entry = host.kernel.macs.get(target)
         if arp is None and entry is not None and entry.peer in tables[host.index].hops:
             self.talked.setdefault(host.index, OrderedSet()).add(entry.peer)
-        trace = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
+        trace = send(tables, host.index, ifindex, Frame(source, target, arp, packet), self._wires, self._tunnels.sleeve)
         for other in self._hosts:
             other.kernel.learn(other.index, trace)
         return trace

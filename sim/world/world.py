@@ -172,6 +172,7 @@ class World:
             host.clock.reboot(self.now_us)
         recovered = host.disk.recover(host.clock.at(self.now_us).wall_ms // 1000)
         host.life += 1
+        host.started_us = self.now_us
         self.trace.add(self.now_us, host.name, f"start of life {host.life}")
         if self.watcher is not None:
             self.watcher.started(host, recovered)
@@ -488,7 +489,7 @@ class World:
                 result = host.netlink.execute(host.kernel, ops[0])
                 if isinstance(ops[0].object, DECIDE_TRANSPORTS):
                     self.tunnels.look()
-                if isinstance(ops[0].object, ContainerLinkUp) and ops[0].verb is not Verb.REMOVE:
+                if isinstance(ops[0].object, ContainerLinkUp | LibnetworkVeth) and ops[0].verb is not Verb.REMOVE:
                     self.traffic.announce(host, ops[0].object.container, ops[0].object.ifname)
                 elif isinstance(ops[0].object, BridgeAddress) and ops[0].verb is not Verb.REMOVE:
                     self.traffic.announce(host, *EXPOSED, (ops[0].object.cidr,))

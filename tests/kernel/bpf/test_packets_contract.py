@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import random
 from collections.abc import Iterator
@@ -22,7 +23,19 @@ from core.kernel.objects import (
     Verb,
     VxlanPort,
 )
-from core.types import ShortId
+from core.kernel.policy_objects import (
+    ANY_CLASS,
+    ANY_PROTOCOL,
+    AddressClass,
+    BlockClass,
+    PolicyChange,
+    PolicyPort,
+    PolicyRule,
+)
+from core.kernel.subnets import IsolatedSubnet, Membership
+from core.types import ShortId, address_of, cidr_of
+from sim.checks.policies import TESTED_PORTS
+from sim.world.packet_filter import Packet
 from sim.world.packets import EVERYBODY, Arp
 from tests.kernel.bpf.twin_world import HOSTS, Edges, Twins, mac_of
 
@@ -152,6 +165,44 @@ def test_kernel_and_model_agree_on_randomly_changed_forwarding_tables(shared_twi
             macs = [item.mac for _, item in shared_twins.pairs()]
             target = rng.choice((*macs, *macs, EVERYBODY, EVERYBODY, MULTICAST, UNKNOWN_MAC, LLDP, mac_of(2, 99)))
             shared_twins.send(host, rng.choice((pair, pair, pair, None)), target)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_kernel_and_model_agree_on_isolation_and_policies(shared_twins: Twins, seed: int) -> None:
+    rng, twins, outcomes = random.Random(seed), shared_twins, set()
+    twins.settle(TRIANGLE, ((0, 1),))
+    pairs = twins.pairs()
+    ips = {pair.mac: f"10.48.{int(number == seed + 1)}.{number + 1}" for number, (_, pair) in enumerate(pairs)}
+    restrict(twins, rng, ips)
+    for (host, pair), mac, is_honest in itertools.product(pairs, (*ips, MULTICAST), (True, False)):
+        addresses = [ips[pair.mac], ips.get(mac, "239.1.2.3")]
+        if not is_honest:
+            addresses[rng.randrange(2)] = rng.choice((*ips.values(), "10.48.0.99", "192.0.2.1"))
+        trace = twins.send(host, pair, mac, packet=Packet(*map(address_of, addresses), *rng.choice(TESTED_PORTS)))
+        outcomes |= {drop.why for drop in trace.drops} | {"delivered" for _ in trace.copies}
+    assert outcomes >= {"delivered", "subnet", "policy", "forged"}
+
+
+def restrict(twins: Twins, rng: random.Random, ips: dict[str, str]) -> None:
+    """Put each container into the /24 of its address, and write random policies. Hosts lack some of the entries."""
+    services = ((ANY_PROTOCOL, 0, 0), (6, 80, 16), (17, 0, 0))
+    for host in range(HOSTS):
+        for subnet in rng.sample(("10.48.0.0/24", "10.48.1.0/24"), rng.randint(1, 2)):
+            twins.execute(host, Op(Verb.CREATE, IsolatedSubnet(subnet)))
+        keys = rng.sample(list(itertools.product((1, 2), (ANY_CLASS, 1, 2, 3), services)), 16)
+        entries = (
+            *(PolicyRule(set_id, class_id, *service, rng.random() < 0.7) for set_id, class_id, service in keys),
+            *(AddressClass(ip, 1) for ip in rng.sample(list(ips.values()), 2)),
+            BlockClass("10.48.0.0/16", 2),
+            BlockClass("10.48.0.0/30", 3),
+        )
+        twins.execute(host, Op(Verb.CHANGE, PolicyChange(entries, ())))
+    for host, pair in twins.pairs():
+        membership = Membership((str(cidr_of(f"{ips[pair.mac]}/24").subnet),), is_open=rng.random() < 0.5)
+        twins.execute(host, Op(Verb.CHANGE, replace(pair, membership=membership)))
+        if rng.random() < 0.8:
+            sets = (rng.randrange(3), rng.randrange(3))
+            twins.execute(host, Op(Verb.CREATE, PolicyPort(*pair.key[1:], pair.host_ifname, *sets, (ips[pair.mac],))))
 
 
 def disturb(twins: Twins, rng: random.Random) -> None:

@@ -31,9 +31,10 @@ from core.kernel.objects import (
 from core.kernel.plan import plan
 from core.mesh.forwarding.forwarding_state import overlay_objects
 from core.mesh.routing.routing import Graph, next_hops, trees
-from core.types import HostPort, PeerName, ShortId
+from core.types import HostPort, PeerName, ShortId, address_text
 from datapath.bpf.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
+from sim.world.packet_filter import Packet
 from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Place, Tables, send
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, link_hosts, sh
 from tests.kernel.tap_relay import TapRelay
@@ -43,7 +44,7 @@ CONTAINERS = (2, 1, 1, 1)
 """The number of containers on each host."""
 ETHERTYPE = 0x88B5
 """An IEEE 802 experimental EtherType."""
-ALL_TYPES, ARP = 0x0003, 0x0806
+ALL_TYPES, ARP, IPV4 = 0x0003, 0x0806, 0x0800
 TIMEOUT_S = 2.0
 """The time limit for expected frames."""
 GRACE_S = 0.01
@@ -188,10 +189,18 @@ class Twins:
             if isinstance(item, ContainerVeth)
         ]
 
-    def send(self, host: int, pair: ContainerVeth | None, target: str, arp: Arp | None = None) -> PacketTrace:
+    def send(
+        self,
+        host: int,
+        pair: ContainerVeth | None,
+        target: str,
+        arp: Arp | None = None,
+        *,
+        packet: Packet | None = None,
+    ) -> PacketTrace:
         """Send a frame from a container, or from the host if `pair` is None, and assert that both kernels agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
-        frame = Frame(source, target, arp)
+        frame = Frame(source, target, arp, packet)
         before = [self._drops(index) for index in range(HOSTS)]
         trace = self._send_in_model(host, pair, frame)
         self._serial += 1
@@ -343,11 +352,27 @@ def _place_text(place: Place, tables: Tables, outer: dict[tuple[str, ...], str])
 
 def _content(frame: Frame) -> bytes:
     """Return the EtherType and payload of a frame."""
+    if frame.packet is not None:
+        return IPV4.to_bytes(2, "big") + _ip_packet(frame.packet)
     if frame.arp is None:
         return ETHERTYPE.to_bytes(2, "big")
     head = struct.pack("!HHHBBH", ARP, 1, 0x0800, 6, 4, 1 if frame.arp.wanted else 2)
     sender, wanted = (socket.inet_aton(ip or frame.arp.sender) for ip in frame.arp)
     return head + bytes.fromhex(frame.source.replace(":", "")) + sender + bytes(6) + wanted
+
+
+def _ip_packet(packet: Packet) -> bytes:
+    """Return a SYN, a datagram or an echo request. Its transport checksum is wrong, so that no container responds."""
+    addresses = b"".join(socket.inet_aton(address_text(address)) for address in (packet.source, packet.target))
+    # The length includes the padding and the serial number, which a bridge would otherwise cut off.
+    head = struct.pack("!BBHHHBB", 0x45, 0, 50, 0, 0, 64, packet.protocol)
+    checksum = -int.from_bytes(head + addresses, "big") % 0xFFFF
+    transport = {
+        socket.IPPROTO_TCP: struct.pack("!HHIIBB", 40_000, packet.port, 0, 0, 0x50, 0x02),
+        socket.IPPROTO_UDP: struct.pack("!HHHH", 40_000, packet.port, 30, 1),
+        socket.IPPROTO_ICMP: b"\x08",
+    }
+    return head + checksum.to_bytes(2, "big") + addresses + transport[packet.protocol]
 
 
 def _send_frame(device: str, raw: bytes) -> None:
