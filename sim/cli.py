@@ -200,7 +200,7 @@ def _print_report(scenario: Scenario, report: Report, *, is_traced: bool) -> int
         _print_safely("\n".join(report.tail[-TAIL_SHOWN:]))
     if scenario.title:
         _print_safely(scenario.title)
-    skipped = len(scenario.steps) - len(report.scenario.steps)
+    skipped = len(report.skipped)
     if skipped:
         print(
             f"{skipped} of {len(scenario.steps)} steps were skipped because they did not apply at their scheduled time"

@@ -104,12 +104,21 @@ class Report:
     """Responses by kind of request. Refusals are counted as `no <kind>`."""
     tail: tuple[str, ...]
     """The last lines of the trace, if the run failed."""
+    refused: tuple[str, ...] = ()
+    """The time, host, request and reason of each refusal."""
+    skipped: tuple[Step, ...] = ()
+    """The scenario's steps that did not apply at their time, or came after its end."""
 
     def __str__(self) -> str:
         summary = (
             f"hosts: {len(self.scenario.hosts)}, steps: {len(self.scenario.steps)}, {self.events} events in "
             f"{self.virtual_ms / 1000} virtual seconds, {self.answers} successful requests\nproof {self.proof}\n"
         )
+        names = tuple(host.nickname for host in self.scenario.hosts)
+        for step in self.skipped:
+            where = "" if step.action.place is None else f" on {names[step.action.place]}"
+            summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)}\n"
+        summary += "".join(f"refused {text}\n" for text in self.refused)
         if self.violation:
             return f"{summary}VIOLATED: {self.violation}"
         return f"{summary}all invariants hold; converged {self.converged_ms / 1000} s after faults ended"
@@ -156,6 +165,7 @@ class Run:
         self.checks = Checks(self.simulation)
         self.world.watcher = self.checks
         self._steps: list[Step] = []
+        self._skipped: list[Step] = []
         self._source: Source = Script(scenario.steps)
         if profile:
             self._source = schedule = Schedule()
@@ -198,6 +208,8 @@ class Run:
             actions=dict(sorted(self.simulation.done.items())),
             outcomes=dict(sorted(outcomes.items())),
             tail=tuple(world.trace.tail) if violation else (),
+            refused=tuple(self.simulation.refused),
+            skipped=(*self._skipped, *(step for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms)),
         )
 
     def until(self, end_ms: int) -> None:
@@ -223,13 +235,15 @@ class Run:
                 return
 
     def _apply(self, step: Step) -> None:
-        """Apply a step, and record it unless it was skipped. A step that raises a violation is recorded."""
+        """Apply a step, and record whether it was skipped. A step that raises a violation counts as applied."""
         is_applied = True
         try:
             is_applied = self.simulation.apply(step.action)
         finally:
             if is_applied:
                 self._steps.append(step)
+            elif isinstance(self._source, Script):
+                self._skipped.append(step)
 
     def _settle(self) -> int:
         """Run the liveness phase, and return the virtual microseconds until convergence. Raises: Violation."""

@@ -67,6 +67,10 @@ class Simulation:
         """Whether faults have ended. From then on, a host that goes down is restarted."""
         self.done: dict[str, int] = {}
         """How often each kind of action was applied, by name."""
+        self.applied_us: dict[tuple[type[Action], int | None], int] = {}
+        """When each kind of action was last applied, by its host."""
+        self.refused: list[str] = []
+        """The time, host, request and reason of each refusal."""
         self.on_applied: Callable[[Action], None] | None = None
         """Called after each applied action."""
 
@@ -81,6 +85,7 @@ class Simulation:
         if is_applied:
             name = action_name(action)
             self.done[name] = self.done.get(name, 0) + 1
+            self.applied_us[type(action), action.place] = self.world.now_us
             # This text is part of every trace hash, so it must not change.
             self.world.trace.add(self.world.now_us, "stage", repr(action))
             if self.on_applied is not None:
@@ -224,6 +229,9 @@ class Simulation:
         ring_id = "" if ring is None else ring.ring_id
         expected = self.expected
         pending, addresses = expected.answered(host.index, host.name, answer, ring=ring_id, is_unaware=is_unaware)
+        if not isinstance(answer.reply, Ok):
+            reply = expected.replies[host.index][-1].removeprefix("no ")
+            self.refused.append(f"at {self.world.now_us // 1000 / 1000} s on {host.name}: {reply}")
         if client := self.on_reply.pop((host.index, answer.request), None):
             self.world.schedule(0, partial(client, answer))
         if pending.kind == "reset" and isinstance(answer.reply, Ok):

@@ -98,7 +98,11 @@ def _span(steps: tuple[Step, ...]) -> str:
     span_ms = steps[-1].at_ms - steps[0].at_ms
     if not span_ms:
         return ""
-    return f"within {span_ms} ms " if span_ms < 1000 else f"within {span_ms / 1000:.3g} s "
+    return (
+        f"within {span_ms} ms "
+        if span_ms < 1000
+        else f"within {span_ms / 1000:{'.3g' if span_ms < 100_000 else '.0f'}} s "
+    )
 
 
 def _weight(actions: list[Action]) -> int:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from unittest.mock import patch
 
 from core.context import Context
 from core.effects import Answer, Ok
 from core.types import RequestId
-from sim.actions import AllocateAddresses, CutPower, HostIndex, Start
+from sim.actions import AllocateAddresses, Attach, CutPower, Detach, FillDisk, HostIndex, Start
 from sim.run import play
 from sim.scenario import HostSpec, Scenario, Step
 
@@ -26,6 +27,15 @@ def test_report_shows_the_violation_as_text_and_as_escaped_html() -> None:
     assert str(broken).endswith("\nVIOLATED: I2: <twice>")
     assert broken._repr_html_().startswith("<pre>hosts: 1")
     assert broken._repr_html_().endswith("VIOLATED: I2: &lt;twice&gt;</pre>")
+
+
+def test_report_names_refused_and_skipped_steps() -> None:
+    host = HostIndex(0)
+    actions = {100: Detach(host, "wbe"), 200: FillDisk(host), 300: Attach(host, "mail"), 1_000: Attach(host, "late")}
+    report = play(replace(REPORT.scenario, steps=tuple(Step(*item) for item in actions.items())))
+    typo, late, refusal = str(report).splitlines()[2:-1]
+    assert (typo, late) == ("skipped at 0.1 s on a: detach wbe", "skipped at 1.0 s on a: attach late")
+    assert re.fullmatch(r"refused at 0\.3\d* s on a: attach mail: .*no space left.*", refusal)
 
 
 def test_step_that_immediately_violates_an_invariant_is_recorded_for_replay() -> None:
