@@ -15,7 +15,7 @@ I6  DNS servers resolve the records of reachable hosts, and nothing else.
 I7  No queue grows beyond its limit.
 I8  After faults end, all hosts hold the same facts, kernels are in the desired state, all requests have a response, and
     no acknowledged change is lost.
-I9  After faults end, all containers reach each other.
+I9  After faults end, the overlay forwards frames between all containers.
 I11 Hosts with a password send no unencrypted VXLAN to each other, unless both trust the network.
 I12 An address that was assigned manually on several hosts ends up on exactly one.
 I13 After faults end, services forward to their endpoints.
@@ -34,11 +34,15 @@ I24 A running container keeps its interface, its addresses and its names.
 I25 After faults end, hosts that have met on a LAN reconnect without a third host.
 I26 On Docker networks that span hosts by name, no address is allocated twice under the conditions of I2, a network
     keeps its subnet, and every host reports the conflicts between networks that were created apart.
+I27 Also during faults, a working host restarts its containers, and starts new ones while it has a free address.
+I28 After faults end, packets reach exactly the containers on their network that the policies allow.
+I29 No policy is lost, and no deleted policy returns.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
-`networks`, and the others here, in `rings` and in `replicas`.
+`networks`, I27 in `availability`, I28 in `traffic`, I29 in `policy_revisions`, and the others here, in `rings` and in
+`replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -46,9 +50,11 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from core.config import Recovered
-from core.effects import Answer, Effect, ListContainers, Persist, SetRelay
+from core.defaults import IFNAME
+from core.effects import Answer, Effect, ListContainers, Ok, Persist, SetRelay
 from core.events import Event
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
@@ -62,10 +68,11 @@ from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
-from sim.checks import readiness, reinstalls, running_containers
+from sim.checks import readiness, reinstalls, running_containers, traffic
 from sim.checks import services as serving
 from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
+from sim.checks.availability import REPAIR_US, AvailabilityChecks
 from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
@@ -75,17 +82,15 @@ from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.networks import NetworkChecks
 from sim.checks.policies import PolicyChecks
+from sim.checks.policy_revisions import PolicyRevisionChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, exceeded_limit, view_difference
 from sim.checks.rings import RingChecks
 from sim.expected.state import Violation
+from sim.faults.operators import Relaunch
 from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
-
-REPAIR_US = 80_000_000
-"""Time for a periodic resync to find a change without a notification, plus one retry."""
-
 
 ACCEPTED_OBSTACLES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING, Obstacle.DISAGREED)
 """Acceptable reasons for a pending request when some hosts stay down, or not all share one range.
@@ -115,6 +120,8 @@ class Checks:
         self._names = NameChecks(simulation)
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
+        self._revisions = PolicyRevisionChecks(simulation)
+        self._availability = AvailabilityChecks(simulation, self._facts, self._rings)
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
         self._lock = LockChecks(simulation)
@@ -145,7 +152,13 @@ class Checks:
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
-        """Check I2 on the addresses in a response, and I3 on the host that allocated them."""
+        """Check I2 on the addresses in a response, I3 on the host that allocated them, I17 and I27."""
+        pending = self._expected.pending[host.index].get(answer.request)
+        if pending and (user := self._expected.users[host.index].get(pending.user)):
+            if not isinstance(answer.reply, Ok):
+                self._availability.refused(host, pending, answer.reply.why)
+            elif pending.kind in ("create-endpoint", "join-network") and host.config.datapath:
+                self._policies.check_protected(host, (user.endpoint, IFNAME))
         is_unaware = self._duplicates.is_unaware(host)
         addresses = self._simulation.answered(host, answer, is_unaware=is_unaware)
         view = self._rings.of(host)
@@ -205,6 +218,7 @@ class Checks:
             if isinstance(effect, ListContainers | SetRelay):
                 self._simulation.docker.push(host, effect)
         self._rings.applied(host)
+        self._availability.applied(host)
         self._policies.applied(host)
         self._purge.applied(host, effects)
         self._lock.applied(host, effects)
@@ -230,6 +244,8 @@ class Checks:
         self._cluster.snapshot()
         self._ephemeral.snapshot()
         self._policies.snapshot()
+        self._revisions.snapshot()
+        self._availability.snapshot()
         self._lock.snapshot()
         self._lans.snapshot()
         running_containers.snapshot(self._simulation)
@@ -292,6 +308,7 @@ class Checks:
         problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
+        problems.extend(self._revisions.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(self._networks.unfinished(replicas))
@@ -299,7 +316,11 @@ class Checks:
         problems.extend(misplaced_addresses(members, self._expected))
         if (is_exhaustive or not problems) and (difference := view_difference(replicas)):
             problems.insert(0, difference)
-        return problems or self._reachability.unreachable()
+        return (
+            problems
+            or self._reachability.unreachable()
+            or list(islice(traffic.unfinished(self._simulation, replicas), 1))
+        )
 
     def check_final_state(self) -> None:
         """Check that surviving users still have their acknowledged addresses, and that duplicates are reported.
@@ -313,6 +334,9 @@ class Checks:
             replica = host.replica
             assert isinstance(replica, Replica), "all members are up at the end"
             for user in self._expected.users[host.index].values():
+                if user.name == EXPOSED[0] and (Relaunch, index) in self._simulation.applied_us:
+                    # Another range withdraws the exposed addresses (`core.attach.changed_range`).
+                    continue
                 held = {str(cidr).split("/")[0]: None for cidr in replica.allocator.held(user.name)}
                 lost = [text for text in user.addresses if text not in held and is_managed(host, text)]
                 if lost:

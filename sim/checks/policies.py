@@ -8,34 +8,35 @@ persists. An interface must have its policies as soon as it comes up, unless the
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 
+from core.facts.keys import attachment_key, node_key
+from core.facts.types import AttachmentRecord, NodeRecord
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, RetryLater, Verb
-from core.kernel.policy_objects import (
-    ANY_CLASS,
-    NO_SET,
-    AddressClass,
-    BlockClass,
-    ClassId,
-    PolicyPort,
-    PolicyRule,
-    verdict,
-)
+from core.kernel.policy_objects import NO_SET
 from core.policy.equivalence_classes import Workload
 from core.policy.model import Block, Policy, Rule, evaluate, names_port, order
+from core.policy.parse_network_policy import DEFAULT_NAMESPACE
+from core.policy.workloads import workload_of
 from core.replica import Replica
-from core.types import Address, Subnet, address_text, is_v4, subnet_of
+from core.types import Address, Subnet, address_text, cidr_of, is_v4
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
+from sim.world.packets import EndpointId
 
 SETTLED_US = 10_000_000
 """Time after a policy change until all earlier decisions have reached the kernel."""
 LASTS_US = 80_000_000
 """A difference that persists this long is a violation. It allows for several retries."""
+CHECK_US = 10_000_000
+"""Interval between comparisons, which are slow."""
 OTHERS_MAX = 12
 """Number of peer addresses that each container is tested against."""
 TESTED_PORTS = ((6, 80), (6, 81), (17, 53), (1, 0))
 """The protocols and ports that are tested."""
+UNKNOWN = Workload(DEFAULT_NAMESPACE, (("app", "a"),))
+"""A neighbour on a named network of which a host has not heard yet. It must not escape the policies that deny it."""
 
 
 class PolicyChecks:
@@ -45,6 +46,7 @@ class PolicyChecks:
         self._world = simulation.world
         self._revisions: dict[int, tuple[int, int]] = {}
         self._since_us: dict[tuple[int, str], int] = {}
+        self._checked_us = -CHECK_US
 
     def applied(self, host: Host) -> None:
         """Record when a host's policies change."""
@@ -56,22 +58,33 @@ class PolicyChecks:
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
         """Check that an interface has its policies when it comes up."""
         item = op.object
-        if not isinstance(item, ContainerLinkUp) or op.verb is Verb.REMOVE or isinstance(result, RetryLater | Refused):
-            return
+        if (
+            isinstance(item, ContainerLinkUp)
+            and op.verb is not Verb.REMOVE
+            and not isinstance(result, RetryLater | Refused)
+        ):
+            self.check_protected(host, (item.container, item.ifname))
+
+    def check_protected(self, host: Host, endpoint: EndpointId) -> None:
+        """Check that an interface has its policies, unless another process has deleted them. Raises: Violation."""
         replica, (_, since_us) = host.replica, self._revisions.get(host.index, (0, self._world.now_us))
         if not isinstance(replica, Replica) or self._world.now_us - since_us < SETTLED_US:
             return
-        workload = replica.policy.tables.classes.workloads.get((host.config.peer, item.container))
-        ports = [obj for obj in host.kernel.observe() if isinstance(obj, PolicyPort) and obj.key[1:] == item.key[1:]]
-        for is_into in (True, False) if workload else ():
-            number = (ports[0].into if is_into else ports[0].out_of) if ports else NO_SET
-            if workload and _selecting(replica, workload, is_into=is_into) and number == NO_SET:
-                raise Violation(f"I17: {item.container} at {host.name} is up, but the kernel has no policy for it")
+        workload = replica.policy.tables.classes.workloads.get((host.config.peer, endpoint[0]))
+        if workload is None or endpoint in host.kernel.meddled:
+            return
+        port = host.kernel.tables().filter.ports.get(endpoint)
+        for is_into in (True, False):
+            number = NO_SET if port is None else port.into if is_into else port.out_of
+            if selecting(replica, workload, is_into=is_into) and number == NO_SET:
+                raise Violation(f"I17: {endpoint[0]} at {host.name} is up, but the kernel has no policy for it")
 
     def snapshot(self) -> None:
         """Check that no denied traffic passes for long."""
         now_us, before = self._world.now_us, self._since_us
-        self._since_us = {}
+        if now_us < self._checked_us + CHECK_US:
+            return
+        self._since_us, self._checked_us = {}, now_us
         for host in self._world.hosts:
             if not isinstance(host.replica, Replica) or host.is_paused:
                 continue
@@ -85,7 +98,7 @@ class PolicyChecks:
         for host, replica in replicas:
             if replica.policy.is_active and host.kernel.policy != replica.policy.tables.entries:
                 yield f"the policy tables of {host.name} are not as desired"
-            yield from (f"{leak} at {host.name}" for leak in leaks(host, replica))
+            yield from (f"I17: {leak} at {host.name}" for leak in leaks(host, replica))
             yield from _wrong_holders(host, replica, [other for other, _ in replicas])
 
 
@@ -110,35 +123,35 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
     if not replica.policy.is_active:
         return
     known, me = replica.policy.tables.classes.workloads, host.config.peer
-    objects = host.kernel.observe()
-    ports = {item.container: item for item in objects if isinstance(item, PolicyPort)}
-    up = dict.fromkeys(item.container for item in objects if isinstance(item, ContainerLinkUp))
-    rules = {key: item for key, item in host.kernel.policy.items() if isinstance(item, PolicyRule)}
-    holder = replica.policy.tables.holder
+    tables, holder = host.kernel.tables(), replica.policy.tables.holder
     given = ((address, key) for key, workload in known.items() for address in workload.addresses)
     others = [(address, known[key]) for address, key in given if holder(address) == key][:OTHERS_MAX]
-    classes = {address: _class_at(host, address) for address, _ in others}
-    for container in up:
-        own, port = known.get((me, container)), ports.get(container)
-        if own is None:
+    for endpoint in (plug.endpoint for plug in tables.plugs.values() if plug.is_up):
+        own, port = known.get((me, endpoint[0])), tables.filter.ports.get(endpoint)
+        record = replica.facts.get(me, attachment_key(*endpoint), AttachmentRecord)
+        if own is None or record is None:
             continue
+        # No host allocates from slot 0.
+        unknown = [(Address(cidr_of(text).subnet.lo + 1), UNKNOWN) for text in record.addresses if record.network]
         for is_into in (True, False):
-            policies = _selecting(replica, own, is_into=is_into)
+            policies = selecting(replica, own, is_into=is_into)
             number = NO_SET if port is None else port.into if is_into else port.out_of
-            for address, other in others if policies else ():
-                for protocol, to in TESTED_PORTS:
-                    passes = verdict(rules, number, classes[address], protocol, to)
-                    end, service = (address, other), (protocol, to)
-                    if (
-                        other is not own
-                        and passes
-                        and not _is_allowed(replica, policies, end, service, is_into=is_into)
-                    ):
-                        direction = "from" if is_into else "to"
-                        yield f"{container} allows traffic {direction} {address_text(address)} on {protocol}/{to}"
+            for end, service in product((*others, *unknown), TESTED_PORTS) if policies else ():
+                passes = end[1] is not own and tables.filter.is_allowed(number, end[0], *service)
+                if passes and not is_allowed(replica, policies, end, service, is_into=is_into):
+                    other = f"{'from' if is_into else 'to'} {address_text(end[0])}"
+                    yield f"{endpoint[0]} allows traffic {other} on {service[0]}/{service[1]}"
 
 
-def _is_allowed(
+def published_workload(replica: Replica, container: str) -> Workload:
+    """Return a local container's namespace, labels and cluster, independently of the policy compiler."""
+    me = replica.config.peer
+    record, node = workload_of(replica.facts, me, container), replica.facts.get(me, node_key(), NodeRecord)
+    labels = tuple(text.partition("=")[::2] for text in record.labels) if record else ()
+    return Workload(record.namespace if record else DEFAULT_NAMESPACE, labels, cluster=node.cluster if node else "")
+
+
+def is_allowed(
     replica: Replica, policies: list[Policy], end: tuple[Address, Workload], to: tuple[int, int], *, is_into: bool
 ) -> bool:
     """Return whether a direct evaluation of the policies allows traffic with a peer."""
@@ -161,7 +174,7 @@ def _is_allowed(
     return evaluate(policies, is_into=is_into, matches=matches).is_allowed
 
 
-def _selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[Policy]:
+def selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[Policy]:
     """Return the policies in the registry that select a container."""
     if workload.namespace is None:
         return []
@@ -177,12 +190,3 @@ def _selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[P
         ),
         key=order,
     )
-
-
-def _class_at(host: Host, address: Address) -> ClassId:
-    exact = host.kernel.policy.get(("address", address_text(address)))
-    if isinstance(exact, AddressClass):
-        return exact.class_id
-    blocks = [(subnet_of(obj.cidr), obj.class_id) for obj in host.kernel.policy.values() if isinstance(obj, BlockClass)]
-    around = [(block.size, class_id) for block, class_id in blocks if address in block]
-    return min(around)[1] if around else ANY_CLASS

@@ -38,6 +38,7 @@ from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.ipsec_model import CLEAR
+from sim.world.names import peer_name
 from sim.world.packets import Drop, EndpointId, PacketTrace, Plug
 
 PAIRS_MAX = 200
@@ -145,7 +146,8 @@ class ReachabilityChecks:
         storms = [drop for drop in trace.drops if drop.why == "storm"]
         if storms:
             raise Violation(f"I5: a frame from {sender} loops: {self._drop_text(storms[0])}")
-        if self._simulation.former_names:
+        visited = [host.index, *(target for _, target in trace.hops)] if self._simulation.former_names else []
+        if any(visited.count(index) > 1 and self._hosts[index].config.peer != peer_name(index) for index in visited):
             # While links to a machine's former name are held, it receives broadcasts once per name.
             return trace
         for index, count in trace.arrivals.items():

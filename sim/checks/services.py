@@ -17,7 +17,7 @@ from core.kernel.objects import ContainerAddress
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.services.listeners import TARGETS_MAX
-from core.types import Address, address_text
+from core.types import Address, address_of, address_text, cidr_of
 from sim.checks.readiness import is_ready
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -30,6 +30,8 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
     """Yield a problem for each host whose services differ from the expected state."""
     services = simulation.expected.services
     present = {host.index: None for host, _ in replicas}
+    # A listener needs an address in its endpoints' subnets, whose owners may stay down or be in another ring.
+    may_lack_address = len(present) < len(simulation.world.hosts) or "two-rings" in simulation.scenario.allow
     for number, promised in services.sure():
         if promised.host not in present:
             # The service may never have reached another host.
@@ -53,6 +55,8 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                 continue
             if service.hosts and host.config.peer not in service.hosts:
                 expected_here: Targets = OrderedSet()
+            elif service.problem and may_lack_address and not _is_exposed_for(host, expected):
+                continue
             elif not expected:
                 # Endpoints on hosts that stay down may still be tried when there are no others.
                 continue
@@ -60,6 +64,11 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                 expected_here = expected
             if not _is_complete(targets, expected_here):
                 yield f"service s{number} on {host.name} forwards to {sorted(targets)}, not {sorted(expected_here)}"
+
+
+def _is_exposed_for(host: Host, targets: Targets) -> bool:
+    subnets = [cidr_of(item.cidr).subnet for item in host.kernel.exposed()]
+    return all(any(address_of(text) in subnet for subnet in subnets) for text, _ in targets)
 
 
 def _is_complete(targets: Targets, expected: Targets) -> bool:

@@ -6,7 +6,7 @@ import pytest
 
 from core.kernel.policy_objects import PolicyPort
 from sim.actions import ApplyPolicy, Attach
-from sim.checks.policies import LASTS_US, PolicyChecks
+from sim.checks.policies import CHECK_US, LASTS_US, PolicyChecks
 from sim.expected.state import Violation
 from tests.unit.sim.agents import running
 from tests.unit.sim.watched import ONE, A, SimulatedNetwork
@@ -19,11 +19,11 @@ def test_lost_policy_blocks_convergence_at_once_and_violates_i17_if_it_persists(
     checks, kernel = PolicyChecks(network.simulation), network.world.hosts[A].kernel
     assert list(checks.unfinished(running(network))) == []
     kernel.lose(next(item for item in kernel.observe() if isinstance(item, PolicyPort) and item.container == "c1"))
-    assert "c1 allows traffic from 10.32.0.2 on 6/80 at a" in checks.unfinished(running(network))
+    assert "I17: c1 allows traffic from 10.32.0.2 on 6/80 at a" in checks.unfinished(running(network))
     # Only the clock advances, so that the agent cannot repair the kernel.
     for step_us in (0, LASTS_US):
         network.world.now_us += step_us
         checks.snapshot()
-    network.world.now_us += 1
+    network.world.now_us += CHECK_US
     with pytest.raises(Violation, match="I17: c1 allows traffic"):
         checks.snapshot()

@@ -1,0 +1,107 @@
+"""Checks the simulator's invariant I28: packets reach exactly the containers that networks and policies allow.
+
+Once the hosts have converged, containers send IP packets to each other, by unicast and multicast. They send to the
+receiver's MAC address directly, as with a route that was added by hand. The scenario says which network a container is
+on. Containers with a conflict that hosts must report (I2, I26) are not compared.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import product
+from typing import NamedTuple
+
+from core.policy.equivalence_classes import Workload
+from core.replica import Replica
+from core.types import Cidr, address_of, address_text, cidr_of, is_v4
+from sim.checks.policies import TESTED_PORTS, is_allowed, published_workload, selecting
+from sim.simulation import Simulation
+from sim.world.host import Host
+from sim.world.packet_filter import Packet
+from sim.world.packets import Plug
+
+GROUP, GROUP_MAC = address_of("239.1.2.3"), "01:00:5e:01:02:03"
+ALIKE_MAX = 2
+"""The number of tested containers that have the same host, network and policies."""
+
+
+class Container(NamedTuple):
+    """A running container with an interface."""
+
+    host: Host
+    replica: Replica
+    plug: Plug
+    cidrs: tuple[Cidr, ...]
+    network: str
+    """Its named network; empty if only its subnets define its neighbours."""
+    workload: Workload
+
+
+def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
+    """Yield a problem for each packet that is wrongly delivered or dropped."""
+    containers = list(_containers(simulation, replicas))
+    has_policies = any(replica.policy.registry.known for _, replica in replicas)
+    for sender, service in product(containers, TESTED_PORTS if has_policies else TESTED_PORTS[:1]):
+        others = [other for other in containers if other is not sender]
+        for source in (cidr.address for cidr in sender.cidrs):
+            if is_v4(source):
+                yield from _send(simulation, sender, others, GROUP_MAC, Packet(source, GROUP, *service))
+            for other, target in ((item, cidr.address) for item in others for cidr in item.cidrs):
+                if is_v4(source) == is_v4(target):
+                    yield from _send(simulation, sender, [other], other.plug.mac, Packet(source, target, *service))
+
+
+def _containers(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[Container]:
+    every = []
+    for host, replica in replicas:
+        networks = {user.endpoint: user.network for user in simulation.expected.users[host.index].values()}
+        for plug in simulation.world.traffic.plugs(host):
+            name, cidrs = plug.endpoint[0], tuple(map(cidr_of, host.kernel.addresses_of(plug.endpoint)))
+            every.append(
+                Container(host, replica, plug, cidrs, networks.get(name, ""), published_workload(replica, name))
+            )
+    uses, alike = Counter(cidr.address for item in every for cidr in item.cidrs), Counter[object]()
+    for item in every:
+        port = item.host.kernel.tables().filter.ports.get(item.plug.endpoint)
+        kind = (item.host.index, item.network, item.plug.membership, item.workload, port and (port.into, port.out_of))
+        alike[kind] += 1
+        if alike[kind] <= ALIKE_MAX and all(uses[cidr.address] == 1 for cidr in item.cidrs):
+            yield item
+
+
+def _send(
+    simulation: Simulation, sender: Container, others: list[Container], mac: str, packet: Packet
+) -> Iterator[str]:
+    trace = simulation.world.traffic.send(sender.host, sender.plug, mac, packet=packet)
+    for other in others:
+        if (are_neighbours := _are_neighbours(sender, other, packet)) is None:
+            continue
+        is_wanted = are_neighbours and _do_policies_allow(sender, other, packet)
+        if is_wanted != ((other.host.index, other.plug.endpoint) in trace.copies):
+            start, end = (f"{item.plug.endpoint[0]} on {item.host.name}" for item in (sender, other))
+            what = f"a packet from {start} to {address_text(packet.target)} ({packet.protocol}/{packet.port})"
+            if is_wanted:
+                yield f"I28: {what} does not reach {end}: {trace.drops[:3]}"
+            else:
+                yield f"I28: {what} reaches {end}, {'against a policy' if are_neighbours else 'on another network'}"
+
+
+def _are_neighbours(sender: Container, other: Container, packet: Packet) -> bool | None:
+    """Return whether a packet stays within one network; None if the subnets conflict, or overlap only in part."""
+    ours, theirs = ([cidr.subnet for cidr in item.cidrs] for item in (sender, other))
+    if not any(one.lo in two or two.lo in one for one, two in product(ours, theirs)):
+        return None if sender.network and sender.network == other.network else False
+    is_inside = any(
+        packet.source in it and (packet.target in it or packet.target == GROUP) for it in ours if it in theirs
+    )
+    return True if is_inside and sender.network == other.network else None
+
+
+def _do_policies_allow(sender: Container, other: Container, packet: Packet) -> bool:
+    target = Workload(None) if packet.target == GROUP else other.workload
+    sides = ((sender, (packet.target, target), False), (other, (packet.source, sender.workload), True))
+    return all(
+        is_allowed(own.replica, selecting(own.replica, own.workload, is_into=is_into), end, packet[2:], is_into=is_into)
+        for own, end, is_into in sides
+    )
