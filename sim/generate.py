@@ -6,9 +6,9 @@ Some scenarios require only a subset of the hosts to converge after faults end. 
 
 from __future__ import annotations
 
+import itertools
 import random
 from dataclasses import dataclass, replace
-from itertools import combinations
 
 from core.ordered_set import OrderedSet
 from core.types import SHORT_ID_MAX
@@ -77,7 +77,45 @@ behind a NAT.
 """
 NETWORK_BASES = ("all", "all", "takeover", "rings", "reinstall", "ephemeral", "agreement", "policy")
 """The profile `networks` adds containers on Docker networks that span hosts by name to one of these."""
-PROFILES = (*PROFILE_SHAPES, "networks")
+SWARM = "swarm"
+"""This profile draws a base and each feature for every seed, so that features meet. Source: TigerBeetle's VOPR."""
+SWARM_BASES = {
+    "all": 8,
+    "home": 5,
+    "ephemeral": 3,
+    "takeover": 2,
+    "reinstall": 2,
+    "lock": 2,
+    "rings": 1,
+    "cluster": 1,
+    "sparse": 1,
+    "ageing": 1,
+}
+"""With their weights."""
+SWARM_HOSTS_MAX = (3, 3, 3, 4)
+SWARM_MS, SWARM_LONG_MS = 50_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
+"""The duration of its safety phase, which is longer where hosts must time out."""
+FEATURES = {
+    "partitions": 0.8,
+    "networks": 0.8,
+    "restarts": 0.6,
+    "policy": 0.5,
+    "services": 0.4,
+    "expose": 0.4,
+    "health": 0.4,
+    "guards": 0.4,
+    "lock": 0.4,
+    "restores": 0.4,
+    "ranges": 0.3,
+    "passwords": 0.15,
+}
+"""With their probabilities in `swarm`."""
+PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}
+STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", "passwords")
+"""These features need a base whose hosts neither come nor go."""
+STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", *STABLE_FEATURES)
+"""Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
+PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
 
 MISSING_PATHS_PROBABILITY = 0.3
 """Probability that some randomly chosen pairs of hosts have no path."""
@@ -133,8 +171,11 @@ HOME, OFFICE_PROBABILITY = "home", 0.3
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
     """Return the scenario of a seed, without steps. Generators add those during the run."""
+    if profile == SWARM:
+        return swarm(seed)
     if profile == "networks":
         scenario = draw(seed, base_profile(seed, profile))
+        scenario = replace(scenario, hosts=tuple(replace(host, plugin=True) for host in scenario.hosts))
         has_slots = scenario.universe.startswith(PROFILE_SHAPES["all"].universes)
         return scenario if has_slots else replace(scenario, universe=SCARCE[0])
     entropy, shape = random.Random(f"{seed}/shape"), PROFILE_SHAPES[profile]
@@ -210,7 +251,39 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
 
 def base_profile(seed: int | str, profile: str) -> str:
     """Return the profile that gives a run its hosts, its faults and its other users."""
-    return random.Random(f"{seed}/base").choice(NETWORK_BASES) if profile == "networks" else profile
+    entropy = random.Random(f"{seed}/base")
+    if profile == SWARM:
+        return entropy.choice([name for name, weight in SWARM_BASES.items() for _ in range(weight)])
+    return entropy.choice(NETWORK_BASES) if profile == "networks" else profile
+
+
+def features_of(seed: int | str, profile: str) -> tuple[str, ...]:
+    """Return the `FEATURES` of a run, and `state-loss` if it has that instead of the `ISOLATING_FEATURES`."""
+    entropy, base = random.Random(f"{seed}/features"), base_profile(seed, profile)
+    if profile != SWARM:
+        return PROFILE_FEATURES.get(base, ()) + (("networks",) if profile == "networks" else ())
+    drawn = [name for name, probability in FEATURES.items() if entropy.random() < probability]
+    if base == "all" and entropy.random() < STATE_LOSS_PROBABILITY:
+        return ("state-loss", *(name for name in drawn if name not in ISOLATING_FEATURES))
+    return tuple(name for name in drawn if base in STABLE_BASES or name not in STABLE_FEATURES)
+
+
+def swarm(seed: int | str) -> Scenario:
+    """Return a short scenario of the seed's base, with several hosts, and with what its features need."""
+    entropy, base, features = random.Random(f"{seed}/swarm"), base_profile(seed, SWARM), features_of(seed, SWARM)
+    hosts_max = max(entropy.choice(SWARM_HOSTS_MAX), min(PROFILE_SHAPES[base].counts))
+    candidates = (draw(f"{seed}/{attempt}", base) for attempt in itertools.count())
+    scenario = next(item for item in candidates if item.kernels and 1 < len(item.hosts) <= hosts_max)
+    return replace(
+        scenario,
+        seed=str(seed),
+        hosts=tuple(replace(host, plugin="networks" in features) for host in scenario.hosts),
+        universe=entropy.choice((scenario.universe, *LARGE_RANGES)),
+        until_ms=SWARM_LONG_MS.get(base, SWARM_MS),
+        all_objects="guards" in features,
+        password=scenario.password or "lock" in features or "passwords" in features,
+        host_keys=scenario.host_keys or "lock" in features,
+    )
 
 
 def autoscaling(seed: int | str, count: int) -> Scenario:
@@ -366,7 +439,7 @@ def _line(count: int) -> tuple[Pair, ...]:
 def _graph(entropy: random.Random, count: int) -> tuple[Pair, ...]:
     """Return the blocked paths that leave a sparse connected graph, in which each host reaches an earlier one."""
     open_pairs = {(entropy.randrange(host), host): None for host in range(1, count)}
-    for one, other in combinations(range(count), 2):
+    for one, other in itertools.combinations(range(count), 2):
         if entropy.random() < 0.3:
             open_pairs[one, other] = None
     pairs = ((one, other) for one in range(count) for other in range(count) if one != other)

@@ -1,7 +1,7 @@
 """`make soak`: runs every simulator profile, and the migration, on fresh seeds for a fixed time or number of seeds.
 
-Each profile gets an equal share of the time. The first seed is random and printed, and the scenario of each failing
-seed is written to `build/soak`.
+The profile `swarm` gets half of the time, and the others share the rest. The first seed is random and printed, and the
+scenario of each failing seed is written to `build/soak`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pathlib import Path
 from sim.expected.state import Violation
 from sim.explore.campaign import Running, explore, failure_lines
 from sim.explore.local_workers import Workers
+from sim.generate import SWARM
 from sim.migration import migrate
 from sim.run import PROFILES
 
@@ -56,11 +57,13 @@ def main(argv: Sequence[str]) -> int:
         parser.error(f"--minutes must be positive, --seeds between 1 and {SEEDS_MAX}, and --first-seed not negative")
     args.out.mkdir(parents=True, exist_ok=True)
     seeds = range(args.first_seed, args.first_seed + (args.seeds or SEEDS_MAX))
-    seconds = math.inf if args.seeds else args.minutes * 60 / (len(PROFILES) + 1)
+    half = math.inf if args.seeds else args.minutes * 60 / 2
+    # The migration takes the place of `swarm` in this count.
+    seconds = half / len(PROFILES)
     print(f"soak: {len(PROFILES)} profiles, starting at seed {seeds.start}", flush=True)
     failed = []
     for profile in PROFILES:
-        campaign = explore(seeds, engine=TimedWorkers(profile, seconds), folder=args.out)
+        campaign = explore(seeds, engine=TimedWorkers(profile, half if profile == SWARM else seconds), folder=args.out)
         end = seeds.start + campaign.tally.seeds + len(campaign.lost)
         counts = f"{campaign.tally.seeds} run, {len(campaign.failures)} failed, {len(campaign.lost)} lost"
         lines = [f"--profile {profile} --seeds {seeds.start}:{end}: {counts}"]

@@ -13,7 +13,7 @@ Source: swarm testing (Groce et al., 2012); TigerBeetle's VOPR.
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from sim.faults import (
@@ -30,11 +30,13 @@ from sim.faults import (
     lock,
     machines,
     operators,
+    passwords,
     reinstalls,
     removals,
+    restores,
 )
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
-from sim.generate import base_profile, start_span
+from sim.generate import SWARM, base_profile, features_of, start_span
 from sim.simulation import Simulation
 
 # Changing the order changes the run of every seed.
@@ -80,6 +82,15 @@ INITIAL_GENERATORS: dict[str, Generator] = {
     "kernel": kernels.initial_failures,
 }
 """Generators that some kinds of fault run once, at the start."""
+FEATURE_GENERATORS: dict[str, tuple[Generator, int]] = {
+    "partitions": (links.cuts, 3),
+    "restarts": (docker_plugin.restarts, 6),
+    "ranges": (operators.network_ranges, 2),
+    "restores": (restores.restores, 3),
+    "lock": (lock.toggles, 3),
+    "passwords": (passwords.rotation, 6),
+}
+"""The generators of the features of `swarm`, and about how often each runs."""
 LOSSY = 0.3
 """Probability that a run has packet loss on all paths throughout."""
 
@@ -131,13 +142,16 @@ class FaultInjector:
     """Draws the kinds of fault for a run, and schedules them."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str) -> None:
+        mix, features = _mix_of(simulation, seed, profile), features_of(seed, profile)
         entropy, profile = random.Random(f"{seed}/faults"), base_profile(seed, profile)
         context = GeneratorContext(simulation, schedule, entropy)
-        mix = MIXES.get(profile, Mix())
         loses_state = mix.forgetful > 0 and entropy.random() < mix.forgetful
         pool = [name for name in GENERATORS if name not in (ISOLATING if loses_state else STATE_LOSS)]
         pool = [name for name in pool if name not in mix.without]
         drawn = entropy.sample(pool, min(len(pool), entropy.choice(mix.counts)))
+        if "state-loss" in features:
+            drawn = list(dict.fromkeys((*drawn, entropy.choice(STATE_LOSS))))
+        _schedule_features(context, features, mix.first_ms)
         late = [host for host in simulation.world.hosts if not simulation.scenario.hosts[host.index].starts]
         for number, host in enumerate(late):
             if profile == "autoscaling":
@@ -204,3 +218,17 @@ def free_idle_addresses(simulation: Simulation) -> None:
     if not simulation.scenario.kernels:
         # The ranges of these runs are too small for containers to keep their addresses.
         docker_plugin.stop_all(simulation)
+
+
+def _mix_of(simulation: Simulation, seed: str, profile: str) -> Mix:
+    mix, until_ms = MIXES.get(base_profile(seed, profile), Mix()), simulation.scenario.until_ms
+    if profile != SWARM:
+        return mix
+    loses_state = "state-loss" in features_of(seed, profile)
+    return replace(mix, counts=(0, 1, 1, 2, 3), pause_ms=(PAUSE_MS[0], until_ms // 2), forgetful=float(loses_state))
+
+
+def _schedule_features(context: GeneratorContext, features: tuple[str, ...], first_ms: int) -> None:
+    span_ms = context.simulation.scenario.until_ms - first_ms
+    for generator, count in (FEATURE_GENERATORS[name] for name in features if name in FEATURE_GENERATORS):
+        context.schedule.every(first_ms, (0, 2 * span_ms // count), context.entropy, partial(generator, context))

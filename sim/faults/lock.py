@@ -34,7 +34,10 @@ RECENT = 3
 
 @dataclass(frozen=True, slots=True)
 class Lock(HostAction):
-    """`weave lock`. This is skipped until the host knows the keys of all hosts that must converge."""
+    """`weave lock`. This is skipped until the host knows the keys of all hosts that must converge.
+
+    It is also skipped if one of them was removed, because that host would stay out.
+    """
 
     tone = ActionCategory.USE
     phrases = ("the network is locked", "the network is locked {} times")
@@ -42,7 +45,9 @@ class Lock(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         hosts = simulation.world.hosts
         replica = hosts[self.host].replica
-        if replica is None:
+        if replica is None or any(
+            hosts[it].config.peer in simulation.called_dead for it in simulation.scenario.members()
+        ):
             return False
         keys = {record.key: None for _, _, record in replica.facts.all(HostKeyRecord)}
         if any(hosts[index].config.credentials.host_key not in keys for index in simulation.scenario.members()):
@@ -198,6 +203,12 @@ def commands(context: GeneratorContext) -> Iterator[Action]:
         yield CancelInvitation(index, _recent_invitation(context))
     else:
         yield Revoke(index, _outsider(context), entropy.random() < 0.3)
+
+
+def toggles(context: GeneratorContext) -> Iterator[Action]:
+    """Lock or unlock a network whose hosts all remain members."""
+    if host := context.host():
+        yield context.entropy.choice((Lock, Lock, Unlock))(HostIndex(host.index))
 
 
 def joins(context: GeneratorContext) -> Iterator[Action]:

@@ -21,6 +21,7 @@ RELAUNCHES_MS = (3_000, 60_000)
 """Interval between relaunches, in the profile that focuses on them."""
 MISMATCH_PROBABILITY = 0.6
 """Probability that a relaunch uses options that differ from the scenario's."""
+NETWORK_RANGES = ("10.144.0.0/12", "10.48.0.0/16")
 GIVEN, MASQUERADED = 0.4, 0.7
 """Probabilities that `expose` is given an explicit address, and that it masquerades."""
 
@@ -194,6 +195,13 @@ def relaunches(context: GeneratorContext) -> Iterator[Action]:
         options = settings(context.entropy, len(context.simulation.world.hosts))
         options = options if context.entropy.random() < MISMATCH_PROBABILITY else Settings()
         yield Relaunch(HostIndex(host.index), options.universe, options.ring, options.among)
+
+
+def network_ranges(context: GeneratorContext) -> Iterator[Action]:
+    """Give some or all hosts another network range."""
+    up, network_range = context.simulation.up(), context.entropy.choice(NETWORK_RANGES)
+    for host in context.entropy.sample(up, context.entropy.randint(0, len(up))):
+        yield SetNetworkRange(HostIndex(host.index), network_range)
 
 
 def operator_commands(context: GeneratorContext) -> Iterator[Action]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.mesh.connections.passwords import with_passwords
-from sim.action import ActionCategory, HostAction
+from sim.action import Action, ActionCategory, HostAction, HostIndex
+from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 
 
@@ -35,3 +37,12 @@ class SetPassword(HostAction):
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"password {' or '.join(filter(None, (self.password, self.old_password)))}"
+
+
+def rotation(context: GeneratorContext) -> Iterator[Action]:
+    """Take the next step of a password change: each host gets both passwords, and then each drops the old one."""
+    hosts = context.simulation.world.hosts
+    if behind := [host for host in hosts if not host.given_keys]:
+        yield SetPassword(HostIndex(context.entropy.choice(behind).index), "second", "first")
+    elif behind := [host for host in hosts if len(host.given_keys) > 1]:
+        yield SetPassword(HostIndex(context.entropy.choice(behind).index), "second")

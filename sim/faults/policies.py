@@ -96,7 +96,8 @@ class LabelContainer(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
         user = simulation.expected.users[host.index].get(name)
-        if user is None or not user.is_attached:
+        # The labels of pods come from Kubernetes (`LabelPod`).
+        if user is None or not user.is_attached or simulation.scenario.cluster:
             return False
         return simulation.operate(host, SetWorkload(name, "default", name, name, (self.label,)))
 

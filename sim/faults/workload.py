@@ -12,8 +12,9 @@ from functools import partial
 
 from sim.action import Action
 from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services, subnets
-from sim.faults.generator import GeneratorContext, Schedule
-from sim.generate import base_profile
+from sim.faults.generator import Generator, GeneratorContext, Schedule
+from sim.generate import SWARM, base_profile, features_of
+from sim.scenario import Scenario
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -43,51 +44,61 @@ class Workload:
     """Schedules the requests of all users."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str = "all") -> None:
-        if profile == "networks":
-            named = GeneratorContext(simulation, schedule, random.Random(f"{seed}/named"))
-            pause_ms = NETWORKS_MS if simulation.scenario.until_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
-            schedule.every(0, pause_ms, named.entropy, partial(docker_plugin.network_changes, named))
-        profile = base_profile(seed, profile)
-        entropy = random.Random(f"{seed}/workload")
-        self._context = context = GeneratorContext(simulation, schedule, entropy)
-        has_kernels = simulation.scenario.kernels
-        kinds: tuple[tuple[int, UserGenerator], ...] = (
-            (4, addresses.taken),
-            (4 if has_kernels else 0, containers.attached),
-            (2, containers.detached),
-            (2, addresses.given_back),
-            (2, containers.ended),
-            (2 if has_kernels else 0, containers.added_names),
-            (1 if has_kernels else 0, containers.removed_names),
-            (1, addresses.repeated_claims),
-            (0 if simulation.scenario.plenty else 1, addresses.claimed),
-            (0 if profile in SLOW_PROFILES else 1, addresses.bursts),
-        )
-        if profile in ("edge", "services"):
-            kinds += ((6, operators.exposed), (3, operators.hidden))
-        if profile == "services":
-            kinds += ((8, services.exported), (4, services.bound), (2, services.removed), (4, services.silenced))
-        if profile == "policy":
-            kinds += ((6, policies.applied), (2, policies.removed), (6, policies.labelled))
-        self._kinds = [kind for weight, kind in kinds for _ in range(weight * entropy.randint(0, 3))]
-        if profile == "agreement":
-            schedule.every(0, RUSH_MS, entropy, partial(addresses.concurrent_allocations, context))
-        schedule.every(0, TAKEOVER_PAUSE_MS if profile in SLOW_PROFILES else PAUSE_MS, entropy, self._choose)
-        if has_kernels:
-            # A separate random number generator keeps the seed's other choices unchanged.
-            moves = GeneratorContext(simulation, schedule, random.Random(f"{seed}/moves"))
-            schedule.every(0, MOVE_MS, moves.entropy, partial(containers.moves, moves))
-        plugin = GeneratorContext(simulation, schedule, random.Random(f"{seed}/plugin"))
-        pause_ms = SLOW_PLUGIN_MS if profile in SLOW_PROFILES else PLUGIN_MS
-        schedule.every(0, pause_ms, plugin.entropy, partial(docker_plugin.changes, plugin))
-        nested = GeneratorContext(simulation, schedule, random.Random(f"{seed}/subnets"))
-        if profile in SUBNET_PROFILES and nested.entropy.random() < 0.5:
-            schedule.every(0, SUBNET_MS, nested.entropy, partial(subnets.allocations, nested))
-        if profile == "services":
-            states = GeneratorContext(simulation, schedule, random.Random(f"{seed}/states"))
-            schedule.every(0, STATE_MS, states.entropy, partial(readiness.changes, states))
+        features, is_swarm = features_of(seed, profile), profile == SWARM
 
-    def _choose(self) -> Iterator[Action]:
-        up, entropy = self._context.simulation.up(), self._context.entropy
+        def every(span_ms: tuple[int, int], context: GeneratorContext, generator: Generator, count: int) -> None:
+            """Schedule a generator. In `swarm`, it runs about `count` times in any run, to bound the cost."""
+            span_ms = (span_ms[0], 2 * simulation.scenario.until_ms // count) if is_swarm else span_ms
+            schedule.every(0, span_ms, context.entropy, partial(generator, context))
+
+        def context_of(name: str) -> GeneratorContext:
+            # A separate random number generator keeps the seed's other choices unchanged.
+            return GeneratorContext(simulation, schedule, random.Random(f"{seed}/{name}"))
+
+        if "networks" in features:
+            pause_ms = NETWORKS_MS if simulation.scenario.until_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
+            every(pause_ms, context_of("named"), docker_plugin.network_changes, 3)
+        profile = base_profile(seed, profile)
+        context, is_slow = context_of("workload"), profile in SLOW_PROFILES
+        kinds = _weighted_kinds(simulation.scenario, features, has_bursts=not (is_slow or is_swarm))
+        self._kinds = [kind for weight, kind in kinds for _ in range(weight * context.entropy.randint(is_swarm, 3))]
+        if profile == "agreement":
+            schedule.every(0, RUSH_MS, context.entropy, partial(addresses.concurrent_allocations, context))
+        every(TAKEOVER_PAUSE_MS if is_slow else PAUSE_MS, context, self._choose, 20)
+        if simulation.scenario.kernels:
+            every(MOVE_MS, context_of("moves"), containers.moves, 3)
+        every(SLOW_PLUGIN_MS if is_slow else PLUGIN_MS, context_of("plugin"), docker_plugin.changes, 4)
+        nested = context_of("subnets")
+        if profile in SUBNET_PROFILES and nested.entropy.random() < 0.5:
+            every(SUBNET_MS, nested, subnets.allocations, 3)
+        if "health" in features:
+            every(STATE_MS, context_of("states"), readiness.changes, 12)
+
+    def _choose(self, context: GeneratorContext) -> Iterator[Action]:
+        up = context.simulation.up()
         if up and self._kinds:
-            yield from entropy.choice(self._kinds)(self._context, entropy.choice(up))
+            yield from context.entropy.choice(self._kinds)(context, context.entropy.choice(up))
+
+
+def _weighted_kinds(
+    scenario: Scenario, features: tuple[str, ...], *, has_bursts: bool
+) -> list[tuple[int, UserGenerator]]:
+    kinds: list[tuple[int, UserGenerator]] = [
+        (4, addresses.taken),
+        (4 if scenario.kernels else 0, containers.attached),
+        (2, containers.detached),
+        (2, addresses.given_back),
+        (2, containers.ended),
+        (2 if scenario.kernels else 0, containers.added_names),
+        (1 if scenario.kernels else 0, containers.removed_names),
+        (1, addresses.repeated_claims),
+        (0 if scenario.plenty else 1, addresses.claimed),
+        (1 if has_bursts else 0, addresses.bursts),
+    ]
+    if "expose" in features:
+        kinds += ((6, operators.exposed), (3, operators.hidden))
+    if "services" in features:
+        kinds += ((8, services.exported), (4, services.bound), (2, services.removed), (4, services.silenced))
+    if "policy" in features:
+        kinds += ((6, policies.applied), (2, policies.removed), (6, policies.labelled))
+    return kinds

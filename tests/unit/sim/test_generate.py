@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import random
+from itertools import combinations
 
 import pytest
 
-from sim.generate import PROFILES, add_lans, draw
+from sim.generate import FEATURES, PROFILES, SWARM, add_lans, draw, features_of
 from sim.scenario import HostSpec
 from sim.scenario_file import dump, load
 from sim.shrink_candidates import is_consistent
@@ -26,3 +27,9 @@ def test_hosts_behind_nats_get_a_lan_and_must_discover_each_other() -> None:
     placed = add_lans(random.Random(1), hosts)
     assert [(bool(host.lan), host.targets) for host in placed] == [(False, ()), (True, (A,)), (True, (A,))]
     assert add_lans(random.Random(1), hosts[:2]) == hosts[:2]
+
+
+def test_all_pairs_of_features_meet_in_swarm_and_most_runs_have_partitions() -> None:
+    runs = [features_of(seed, SWARM) for seed in range(200)]
+    assert {pair for run in runs for pair in combinations(run, 2)} >= set(combinations(FEATURES, 2))
+    assert sum("partitions" in run and len(draw(seed, SWARM).hosts) > 1 for seed, run in enumerate(runs)) > 140
