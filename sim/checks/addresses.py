@@ -36,7 +36,7 @@ QUICK_US = 5_000_000
 """Maximum time from a probe to the allocation, allowing for a paused agent or a wait for a second address."""
 FREE_CHECKED_MAX = 1024
 """The free addresses of a host that are examined. An IPv6 range has too many."""
-AGAIN = (Mark.ADOPTED, Mark.FOUND)
+AGAIN = (Mark.ADOPTED, Mark.FOUND, Mark.REUSED)
 """Marks of a lease that records an earlier allocation."""
 
 
