@@ -463,8 +463,9 @@ class Sessions(Component):
         policy = link_policy_of(self._context.config, hello, session)
         established, transport = self._transports.session_up(hello.peer, policy, before)
         silence = self._transports.silence(hello.peer, transport)
+        encryption = "on" if policy.is_encrypted else "off" if self._context.config.has_password else ""
         record = LinkRecord(
-            str(session.remote), session.outbound, established, transport, silence, session.by_shared_subnet
+            str(session.remote), session.outbound, established, transport, silence, session.by_shared_subnet, encryption
         )
         if before is not None and (is_renewal or (self.own_links.is_sparse and _is_same_host(before, record))):
             # A change of the dialling end or its port is not worth a new fact on every host.
