@@ -92,8 +92,8 @@ class HttpListener:
             return await self._serve(request, handler)
 
         app = web.Application(client_max_size=BODY_SIZE_MAX, middlewares=[serve])
-        for method, path, handler in routes:
-            app.router.add_route(method, path, handler)
+        # Unlike `add_route`, this serves HEAD wherever it serves GET.
+        app.add_routes(web.route(*row) for row in routes)
         logging.getLogger("aiohttp.server").addFilter(_is_server_error)
         # Cancel a handler when its client disconnects, which also cancels its pending request to the replica.
         self._runner = web.AppRunner(
@@ -184,7 +184,7 @@ class HttpListener:
         try:
             response = await handler(request)
             body = response.body if isinstance(response, web.Response) else None
-            if isinstance(body, bytes) and len(body) > LARGE_SIZE:
+            if isinstance(body, bytes) and len(body) > LARGE_SIZE and request.method != "HEAD":
                 return await self._send_large(request, response, body)
             return response
         except web.HTTPRequestEntityTooLarge as error:

@@ -118,6 +118,8 @@ class WebUiRoutes(AgentPart):
             headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store", **HEADERS}
         )
         await response.prepare(request)
+        if request.method == "HEAD":
+            return response
         if request.transport is not None:
             # With the default limits, `write` would return while half a megabyte still waits for the browser.
             request.transport.set_write_buffer_limits(high=BUFFER_SIZE)
