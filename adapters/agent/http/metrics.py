@@ -36,6 +36,7 @@ class Definition(NamedTuple):
 
 PEER = ("peer", "nickname")
 HOST_METRICS = {
+    "weave_build_info": Definition("Always 1; the label is the version of the agent.", ("version",)),
     "weave_connections": Definition("Number of peer-to-peer connections.", ("encryption", "state", "type")),
     "weave_connection_terminations_total": Definition("Number of peer-to-peer connections terminated."),
     "weave_alarms": Definition("Number of active alarms, as listed by `weave status`."),
@@ -45,7 +46,7 @@ HOST_METRICS = {
     ),
     "weave_kernel_troubles": Definition("Number of kernel objects that could not be configured."),
     "weave_facts": Definition("Number of live facts stored, from all peers."),
-    "weave_dns_entries": Definition("Number of DNS entries."),
+    "weave_dns_entries": Definition("Number of DNS entries registered on this host."),
     "weave_dns_withheld": Definition("Number of DNS entries withheld because their host is unreachable."),
     "weave_services": Definition("Number of services in the network."),
     "weave_services_silent": Definition("Number of services without a healthy endpoint."),
@@ -160,6 +161,7 @@ def _family(name: str, definition: Definition) -> CounterMetricFamily | GaugeMet
 
 
 def _host_samples(status: Status) -> Iterator[Sample]:
+    yield "weave_build_info", (status.config.version,), 1
     for (state, kind), (plain, encrypted) in sorted(_count(status.mesh.connections).items()):
         yield "weave_connections", ("", state, kind), plain
         yield "weave_connections", ("yes", state, kind), encrypted
