@@ -174,6 +174,7 @@ def _peer(context: Context, topology: Topology, short_ids: ShortIds, peer: PeerN
     incarnation = facts.incarnation(peer) or 0
     heads = [context.store.head(origin) for origin in context.store.incarnations(peer)]
     newest = heads[-1] if heads else None
+    absent_ms = context.at.mono_ms - context.lost_ms.get(peer, context.started_ms)
     return PeerStatus(
         peer=peer,
         nickname="" if record is None else record.nickname,
@@ -184,6 +185,7 @@ def _peer(context: Context, topology: Topology, short_ids: ShortIds, peer: PeerN
         is_reachable=topology.reachable(peer),
         links=tuple(_links(context, topology, peer)),
         is_ephemeral=is_ephemeral(facts, peer),
+        lost_at_ms=None if topology.reachable(peer) else context.at.wall_ms - absent_ms,
     )
 
 

@@ -98,6 +98,8 @@ class PeerStatus:
     """Its links as it reports them, by peer."""
     is_ephemeral: bool = False
     """It was launched with `--ephemeral`."""
+    lost_at_ms: int | None = None
+    """When it became unreachable, or else this agent started, in milliseconds since 1970; None if it is reachable."""
 
 
 @dataclass(frozen=True, slots=True)

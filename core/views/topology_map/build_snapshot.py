@@ -11,10 +11,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from core.defaults import ENDPOINT
+from core.defaults import ENDPOINT, EXPOSED_HOLDER
 from core.facts.index import FactIndex
 from core.facts.keys import read_link_key
-from core.facts.types import LinkRecord
+from core.facts.types import LinkRecord, UnderlayRecord
 from core.health.diagnostic import LEVELS, ReportedProblem, warning
 from core.health.problems import Problem
 from core.ipam.status import IpamStatus
@@ -27,6 +27,7 @@ from core.views.problem_list import all_problems
 from core.views.projects import ComposeService, compose_services
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
+from core.views.topology_map.networks import subnets_by_network
 from core.views.topology_map.snapshot import Item, Section, Value
 
 ITEMS_MAX = 40_000
@@ -57,11 +58,13 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
     | `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
-    | `projects` | `project service` | `project service ready peers networks replicas` |
+    | `projects` | `project service` | `project service ready is_completed peers networks replicas` |
+    | `networks` | name | `name subnets is_named` |
     | `problems` | `kind subject number` | `kind level subject message advice peer order` |
 
     A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`,
-    and `is_revoked`. In a locked network, its `admitted_by` is a nickname, or empty for the password; otherwise null.
+    and `is_revoked address lost_at_ms`. In a locked network, its `admitted_by` is a nickname, or empty for the
+    password; otherwise null.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
@@ -71,16 +74,18 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
     itself, if it has an address in the network, is among them as `weave:expose`.
 
     The `state` of a link is `established` (it carries traffic), `half` (only one end reports it) or `pending` (a
-    connection without a transport). `encrypted`, `mtu` and `why` are known only for local links, and `is_up` only for
-    the current state of local containers; otherwise they are null. `start` and `end` of a range are fractions of its
-    `part`. Numbers beyond 2^53 are strings, because many JSON readers turn all numbers into floating point.
+    connection without a transport). `mtu` and `why` are known only for local links, `encrypted` also if the ends
+    report it, and `is_up` only for the current state of local containers; otherwise they are null.
+
+    `start` and `end` of a range are fractions of its `part`. Numbers beyond 2^53 are strings, because many JSON
+    readers turn all numbers into floating point.
     """
     states, names = host_states(status, facts), ContainerNames(status, facts)
     attached = attached_containers(status, facts, states, names)
     listed = all_problems(status, facts) if problems is None else problems
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
-        "peers": _peers(status, states),
+        "peers": _peers(status, facts, states),
         "links": _links(status, facts),
         "tries": _tries(status),
         "containers": _containers(status, attached, names),
@@ -89,6 +94,7 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
         "policies": _policies(status),
         "ranges": () if status.ipam is None else _ranges(status.ipam),
         "projects": _projects(compose_services(facts, states, attached)),
+        "networks": _networks(attached),
         "problems": _problems(_with_container_name(problem, status.config.peer, names) for problem in listed),
     }
     snapshot: dict[str, Section] = {}
@@ -124,9 +130,10 @@ def _host(status: Status) -> Item:
     }
 
 
-def _peers(status: Status, states: Mapping[PeerName, str]) -> Iterator[tuple[str, Item]]:
+def _peers(status: Status, facts: FactIndex, states: Mapping[PeerName, str]) -> Iterator[tuple[str, Item]]:
     owners = {owner.peer: owner for owner in (() if status.ipam is None else status.ipam.owners)}
     hops, members = dict(status.mesh.next_hops), members_by_peer(status)
+    addresses = _addresses(status, facts)
     for peer in status.mesh.peers:
         owner, member = owners.get(peer.peer), members.get(peer.peer)
         yield (
@@ -134,6 +141,9 @@ def _peers(status: Status, states: Mapping[PeerName, str]) -> Iterator[tuple[str
             {
                 "nickname": peer.nickname,
                 "version": peer.version,
+                "address": addresses.get(peer.peer, ""),
+                # Rounded to the second: it is computed from two clocks each time.
+                "lost_at_ms": None if peer.lost_at_ms is None else round(peer.lost_at_ms, -3),
                 "short_id": peer.short_id,
                 "is_reachable": peer.is_reachable and states.get(peer.peer) != NOT_CONNECTED,
                 "is_me": peer.peer == status.config.peer,
@@ -148,6 +158,19 @@ def _peers(status: Status, states: Mapping[PeerName, str]) -> Iterator[tuple[str
                 "parts": () if owner is None else tuple(_number(size) for size, _ in owner.parts),
             },
         )
+
+
+def _addresses(status: Status, facts: FactIndex) -> dict[PeerName | None, str]:
+    """Return the address of each host: as this host is connected to it, or as another is, or as it has published."""
+    own = {peer: record.dialable or record.addresses for peer, _, record in facts.all(UnderlayRecord)}
+    connected: dict[PeerName | None, str] = {
+        link.peer: link.address for peer in status.mesh.peers for link in peer.links
+    }
+    connected.update((line.peer, line.address) for line in status.mesh.connections)
+    return {
+        **{peer: cidrs[0].partition("/")[0] for peer, cidrs in own.items() if cidrs},
+        **{peer: address.rpartition(":")[0].strip("[]") for peer, address in connected.items()},
+    }
 
 
 def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
@@ -173,7 +196,18 @@ def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
         connection = ours.get(other) if me in (one, two) else None
         transport = next((record.transport for record in records.values() if record.transport), "")
         state = "established" if is_established else "half" if transport else "pending"
-        yield key, _link(one, two, state, transport, records, connection)
+        link = _link(one, two, state, transport, records, connection)
+        yield key, {**link, "encrypted": _is_encrypted(status, records.values(), connection)}
+
+
+def _is_encrypted(status: Status, ends: Iterable[LinkRecord], connection: ConnectionStatus | None) -> bool | None:
+    """Return whether a link is encrypted; None if that is unknown."""
+    if connection is not None and "encrypted" in (known := dict(connection.attributes)):
+        return bool(known["encrypted"])
+    reports = {end.encryption for end in ends}
+    if reports == {"on"}:
+        return True
+    return False if "off" in reports or not status.config.has_password else None
 
 
 def _link(
@@ -189,7 +223,6 @@ def _link(
         "two": two,
         "state": state,
         "transport": transport,
-        "encrypted": bool(known["encrypted"]) if "encrypted" in known else None,
         "mtu": known.get("mtu"),
         "why": "" if connection is None else connection.why,
         "ends": ends,
@@ -246,6 +279,13 @@ def _containers(status: Status, attached: Iterable[AttachedContainer], names: Co
         )
 
 
+def _networks(attached: Iterable[AttachedContainer]) -> Items:
+    interfaces = [item for container in attached for item in container.interfaces if item.holder != EXPOSED_HOLDER]
+    named = {item.record.network for item in interfaces}
+    for name, subnets in subnets_by_network((item.network, item.record) for item in interfaces).items():
+        yield name, {"name": name, "subnets": subnets, "is_named": name in named}
+
+
 def _projects(services: Iterable[ComposeService]) -> Items:
     for service in services:
         replicas: tuple[Value, ...] = tuple(
@@ -257,6 +297,7 @@ def _projects(services: Iterable[ComposeService]) -> Items:
                 "project": service.project,
                 "service": service.name,
                 "ready": service.ready,
+                "is_completed": service.is_completed,
                 "peers": service.peers,
                 "networks": service.networks,
                 "replicas": replicas,

@@ -67,10 +67,11 @@ class ContainerNames:
         return workload.namespace if workload is not None and _is_name(workload.namespace) else ""
 
     def ports_of(self, peer: PeerName, container: str) -> tuple[str, ...]:
-        """Return the ports that have a name: `8080/tcp http`."""
+        """Return the ports that a pod names, `8080/tcp http`, or else those that a Docker container exposes."""
+        record = self._records.get((peer, container))
         workload = self._workloads.get((peer, container))
         pairs = [port.partition("=") for port in workload.ports] if workload is not None else []
-        return tuple(f"{port} {name}" for name, _, port in pairs)
+        return tuple(f"{port} {name}" for name, _, port in pairs) or (record.exposed if record else ())
 
 
 def _is_name(text: str) -> bool:

@@ -97,7 +97,7 @@ def test_web_ui_can_be_navigated_by_keyboard(page: Browser) -> None:
     page.press("Escape")
     details(page, "HOST")
     page.press("Escape")
-    details(page, "NETWORK")
+    details(page, "OVERVIEW")
 
 
 def test_web_ui_updates_live_and_shows_past_states(page: Browser, lab: Lab) -> None:

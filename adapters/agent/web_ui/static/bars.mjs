@@ -2,14 +2,14 @@
 // image, because drawing thousands of them in every frame would be slow.
 
 import { cornerOf } from "./card.mjs";
-import { isReady } from "./format.mjs";
+import { containerTone, isReady } from "./format.mjs";
 
 const SPACES = 7; // colours of namespaces
 const CELL = { width: 40, height: 6 }; // size of a container in the image, between its sizes at low and high zoom
 const kept = new WeakMap(); // card → cached image and its inputs
 
 export function colourOf(colours, item, namespaces) {
-  if (!isReady(item)) return colours.lost;
+  if (!isReady(item)) return containerTone(item) === "bad" ? colours.lost : colours.muted;
   const space = namespaces.get(item.namespace);
   return space ? spaceColour(colours, space) : colours.container;
 }
@@ -18,8 +18,9 @@ export function spaceColour(colours, space) {
   return colours[`space${space.index % SPACES}`];
 }
 
-export function paintBar(context, { cell }, left, top) {
-  context.fillRect(left, top + cell.height * 0.15, Math.max(1, cell.width - 2), Math.max(1, cell.height * 0.7));
+// The bar of a container that is not ready has half the length.
+export function paintBar(context, { cell }, item, left, top) {
+  context.fillRect(left, top + cell.height * 0.15, Math.max(1, (cell.width - 2) / (isReady(item) ? 1 : 2)), Math.max(1, cell.height * 0.7));
 }
 
 // Draw all bars of a card at once.
@@ -39,7 +40,7 @@ function imageOf(card, model, colours) {
   const face = { left: 0, top: 0, pad: 0, title: 0, cell: CELL };
   card.keys.forEach((key, index) => {
     context.fillStyle = colourOf(colours, section.get(key), namespaces);
-    paintBar(context, face, ...cornerOf(face, card, index));
+    paintBar(context, face, section.get(key), ...cornerOf(face, card, index));
   });
   return canvas.transferToImageBitmap();
 }

@@ -1,11 +1,12 @@
-// The rows of selectable chips above the hosts: projects or namespaces, services and policies. They keep their position
-// and size while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
+// The rows of selectable chips above the hosts: projects or namespaces, networks, services and policies. They keep their
+// position and size while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
 
 import { inOrder } from "./format.mjs";
 
 export const CHIP_FONT = "12px system-ui, sans-serif";
 const rowsOf = (model) => [
   ["namespaces", `${model.groupKind}s`, (item) => item.name],
+  ["networks", "Networks", (item) => item.name],
   ["services", "Services", (item) => `${item.name} :${item.port}`],
   ["policies", "Policies", (item) => item.name],
 ];
@@ -55,11 +56,15 @@ function rowOf(section, items, textOf, { left, width, measure }) {
     return true;
   };
   for (const [key, item] of items) {
-    if (add({ section, key }, textOf(item), item)) continue;
+    if (add({ section, key }, `${hasProblem(item) ? "✕ " : ""}${textOf(item)}`, item)) continue;
     add({ section: "lists", key: section }, `+${items.length - chips.length}`, null);
     break;
   }
   return chips;
+}
+
+export function hasProblem(item) {
+  return Boolean(item && (item.trouble || item.problem));
 }
 
 export function heightOf(groups) {

@@ -1,7 +1,7 @@
 // The details panel: shows the selected item, or a summary of the network if nothing is selected.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, admittedBy, bytesPerSecond, called, count, headline, inOrder, isReady, percent, readiness, since, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, containerTone, count, encryptionOf, headline, inOrder, isReady, lastContact, percent, readiness, serviceTone, since, transportOf } from "./format.mjs";
 
 const SHOWN_MAX = 60;
 const SOME_MAX = 12;
@@ -22,6 +22,7 @@ export class Details {
       services: this.service,
       policies: this.policy,
       namespaces: this.namespace,
+      networks: this.network,
       ranges: this.range,
       problems: this.problem,
     };
@@ -31,7 +32,7 @@ export class Details {
       refill(this.parent, this.head("Removed", thing.section === "containers" ? "container" : thing.key), element("p", {}, "This item no longer exists."));
     } else if (item && show[thing.section]) {
       refill(this.parent, show[thing.section].call(this, thing.key, item));
-    } else refill(this.parent, this.network());
+    } else refill(this.parent, this.summary());
   }
 
   head(kind, title, ...badges) {
@@ -56,16 +57,21 @@ export class Details {
     return this.to("peers", peer, this.model.label(peer), peer);
   }
 
-  network() {
+  toNetworks(names) {
+    return firstLines(names, (name) => this.to("networks", name, name));
+  }
+
+  summary() {
     const { model } = this;
     const { host } = model;
     const tries = model.section("tries").size;
     return [
-      this.head("Network", host.domain ? host.domain.replace(/\.$/, "") : "weave"),
+      this.head("Overview", host.domain ? host.domain.replace(/\.$/, "") : "weave"),
       ...this.problemList("Problems"),
       facts([
         ["Seen from", host.peer && this.toPeer(host.peer)],
-        ["IP range", host.universe || "none (allocation is disabled on this host)"],
+        ["Networks", model.section("networks").size ? this.toNetworks([...model.section("networks").keys()]) : null],
+        ["IP range", model.usesRange ? host.universe || "none (allocation is disabled on this host)" : null],
         ["Allocation", host.ring_state],
         ["Encryption", host.has_password ? "enabled" : unencrypted(host)],
         ["New hosts", host.is_locked ? "by invitation only: the network is locked" : null],
@@ -74,7 +80,7 @@ export class Details {
         ["Disk", host.disk || "ok"],
         ["Not connected", tries ? element("a", { class: "link", href: "#list=tries", data: { key: "tries" } }, count(tries, "address", "addresses")) : null],
       ]),
-      element("p", { class: "hint" }, "Select a host, link or container to see its details."),
+      element("p", { class: "hint" }, "Select a host, link, network or container to see its details."),
     ];
   }
 
@@ -132,25 +138,23 @@ export class Details {
     return [
       this.head("Host", model.label(key), state),
       facts([
-        ["Peer name", code(key)],
-        ["Nickname", item.nickname],
+        ["Address", item.address && code(item.address)],
+        ["Last contact", lastContact(item)],
         ["Version", item.version],
         ["Ephemeral", item.is_ephemeral ? "yes: removed automatically if it stays unreachable" : null],
         ["Admitted by", admittedBy(item)],
-        ["Short ID", item.short_id],
         ["Since", since(item.born_ms, model.atMs)],
         ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],
+        ["Peer name", code(key)],
+        ["Short ID", item.short_id],
         ["Owns", Number(item.addresses) ? `${Number(item.addresses).toLocaleString("en")} addresses${this.sharesOf(key)}` : this.noRange(item)],
         ["In use", count(item.active, "address", "addresses")],
         ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
         ["Facts", item.facts],
       ]),
       ...this.problemList("Problems", ([, problem]) => problem.peer === key),
-      element("h3", {}, count(links.length, "link", "links")),
-      element("ul", { class: "plain" }, links.slice(0, SHOWN_MAX).map(([id, link]) => this.linkLine(id, link, key))),
-      element("h3", {}, count(containers.length, "container", "containers")),
-      element("ul", { class: "plain" }, containers.slice(0, SHOWN_MAX).map((id) => this.containerLine(id))),
-      more(containers.length),
+      ...listOf(count(links.length, "link", "links"), links, ([id, link]) => this.linkLine(id, link, key)),
+      ...this.containerList(containers),
       why(item.nickname || key),
     ];
   }
@@ -172,7 +176,7 @@ export class Details {
     const other = link.one === from ? link.two : link.one;
     const rate = this.model.rates[id];
     const notes = [TRANSPORTS[transportOf(link)].title];
-    if (link.encrypted !== null) notes.push(link.encrypted ? "encrypted" : "unencrypted");
+    if (link.encrypted !== null) notes.push(encryptionOf(link));
     const [roundTrip, loss] = this.model.qualityOf(id);
     if (roundTrip) notes.push(`${roundTrip} round trip`);
     if (loss) notes.push(`${loss} loss`);
@@ -195,7 +199,7 @@ export class Details {
         ["Host", this.toPeer(item.peer)],
         [this.model.groupKind, this.model.section("namespaces").has(item.namespace) ? this.to("namespaces", item.namespace, item.namespace) : null],
         ["Service", item.service],
-        ["Networks", item.networks.join(", ")],
+        ["Networks", this.toNetworks(item.networks)],
         ["Addresses", item.addresses.length ? lines(item.addresses.map(code)) : "none"],
         ["Ports", ports.length ? lines(ports.map(code)) : null],
         ["Interface", item.ifname],
@@ -227,7 +231,7 @@ export class Details {
       ];
     });
     return [
-      this.head("Link", `${this.model.label(item.one)} – ${this.model.label(item.two)}`, badge(TRANSPORTS[transport].title, item.state === "established" ? "good" : "bad")),
+      this.head("Link", `${this.model.label(item.one)} – ${this.model.label(item.two)}`, badge(TRANSPORTS[transport].title, TRANSPORTS[transport].tone || "good")),
       facts([
         ["Hosts", [this.toPeer(item.one), " and ", this.toPeer(item.two)]],
         ["State", states[item.state]],
@@ -276,31 +280,43 @@ export class Details {
     ];
   }
 
-  namespace(key, item) {
-    const { model } = this;
-    const services = (model.servicesOf.get(key) || []).map((id) => model.section("projects").get(id));
+  network(key, item) {
     return [
-      this.head(model.groupKind, key),
-      services.length ? element("h3", {}, count(services.length, "service", "services")) : null,
-      services.length ? element("ul", { class: "plain" }, services.slice(0, SHOWN_MAX).map((service) => this.serviceLine(service))) : null,
-      element("h3", {}, count(item.containers.length, "container", "containers")),
-      element("ul", { class: "plain" }, item.containers.slice(0, SHOWN_MAX).map((id) => this.containerLine(id))),
-      more(item.containers.length),
+      this.head("Network", key),
+      facts([["Subnet", firstLines(item.subnets, code)]]),
+      ...this.containerList(this.model.membersOf(key)),
     ];
   }
 
-  // A Compose service.
-  serviceLine(item) {
-    const hosts = item.peers.map((peer) => this.model.label(peer)).sort(inOrder).join(", ");
-    const notes = [`on ${hosts}`, item.networks.length && `${item.networks.length === 1 ? "network" : "networks"} ${item.networks.join(", ")}`];
-    const kind = item.ready === item.replicas.length ? "good" : item.ready ? "warn" : "bad";
-    return element("li", {}, item.service, " ", badge(readiness(item), kind), element("small", {}, notes.filter(Boolean).join(" · ")));
+  namespace(key, item) {
+    const { model } = this;
+    const services = (model.servicesOf.get(key) || []).map((id) => model.section("projects").get(id));
+    return [this.head(model.groupKind, key), ...(services.length ? this.composeServices(services) : []), ...this.containerList(item.containers)];
   }
 
-  // Selectable links to containers; only the first few if there are many.
+  // The services of a Compose project, by host and by network.
+  composeServices(services) {
+    const { model } = this;
+    const hosts = [...new Set(services.flatMap(({ peers }) => peers))].sort((one, other) => inOrder(model.label(one), model.label(other)));
+    const networks = [...new Set(services.flatMap((item) => item.networks))].sort(inOrder);
+    const onHost = (peer) => {
+      const replicas = services.flatMap((item) => item.replicas.filter((replica) => replica.peer === peer).map((replica) => [item.service, replica]));
+      return element("li", {}, this.toPeer(peer), firstLines(replicas, ([name, replica]) => [name, " ", stateBadge(replica)], SHOWN_MAX));
+    };
+    const onNetwork = (name) => {
+      const members = services.filter((item) => item.networks.includes(name));
+      return element("li", {}, this.to("networks", name, name), firstLines(members, (item) => [item.service, " ", badge(readiness(item), serviceTone(item))], SHOWN_MAX));
+    };
+    return [...listOf("Services by host", hosts, onHost, SOME_MAX), ...(networks.length ? listOf("Services by network", networks, onNetwork, SOME_MAX) : [])];
+  }
+
+  containerList(keys) {
+    return listOf(count(keys.length, "container", "containers"), keys, (id) => this.containerLine(id));
+  }
+
+  // Selectable links to containers.
   some(keys) {
-    const first = keys.slice(0, SOME_MAX).map((id) => this.to("containers", id, called(this.model.section("containers").get(id))));
-    return lines([...first, keys.length > SOME_MAX ? `and ${keys.length - SOME_MAX} more` : null].filter(Boolean));
+    return firstLines(keys, (id) => this.to("containers", id, called(this.model.section("containers").get(id))));
   }
 
   range(_key, item) {
@@ -330,6 +346,15 @@ function lines(items) {
   return items.map((item) => element("div", {}, item));
 }
 
+// One line for each item; only the first few if there are many.
+function firstLines(items, lineOf, shown = SOME_MAX) {
+  return lines([...items.slice(0, shown).map(lineOf), ...(items.length > shown ? [`and ${items.length - shown} more`] : [])]);
+}
+
+function listOf(title, items, lineOf, shown = SHOWN_MAX) {
+  return [element("h3", {}, title), element("ul", { class: "plain" }, items.slice(0, shown).map(lineOf)), more(items.length, shown)];
+}
+
 function code(text) {
   return element("code", {}, text);
 }
@@ -339,15 +364,15 @@ export function badge(text, kind) {
 }
 
 function stateBadge(container) {
-  return badge(container.state, isReady(container) ? "good" : "bad");
+  return badge(container.state, containerTone(container));
 }
 
 function unencrypted(host) {
   const remedy = host.has_password ? ["see ", code("weave status connections")] : ["for a new network, use ", code("weave launch --secure"), "; for this one, ", code("weave set-password")];
-  return [badge("none", "warn"), element("p", { class: "hint" }, remedy)];
+  return [badge("none", "neutral"), element("p", { class: "hint" }, remedy)];
 }
 
-function more(number, shown = SHOWN_MAX) {
+function more(number, shown) {
   return number > shown ? element("p", { class: "hint" }, `and ${number - shown} more in the Lists tab`) : null;
 }
 

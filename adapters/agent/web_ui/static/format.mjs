@@ -1,12 +1,11 @@
 // Display names and formatting. Nothing here uses the DOM.
 
-// The label and line style of each transport. Dashes distinguish them as well as colour.
-// Colours are variables of style.css, after Okabe and Ito: distinct to people who are colour-blind.
+// The label and line style of each transport. Healthy links are solid. Colours are variables of style.css.
 export const TRANSPORTS = {
   fastdp: { title: "fastdp", about: "kernel (VXLAN)", colour: "--fastdp", dashes: [] },
-  sleeve: { title: "sleeve", about: "userspace (UDP)", colour: "--sleeve", dashes: [9, 5] },
-  stream: { title: "stream", about: "userspace (TCP)", colour: "--stream", dashes: [11, 4, 2, 4] },
-  none: { title: "down", about: "no traffic passes", colour: "--none", dashes: [2, 5] },
+  sleeve: { title: "sleeve", about: "userspace (UDP)", colour: "--sleeve", dashes: [] },
+  stream: { title: "stream", about: "userspace (TCP)", colour: "--warn", dashes: [11, 4, 2, 4], tone: "warn" },
+  none: { title: "down", about: "no traffic passes", colour: "--lost", dashes: [2, 5], tone: "bad" },
 };
 
 export function transportOf(link) {
@@ -89,8 +88,31 @@ export function isReady(container) {
   return container.state === "ready";
 }
 
+const TONES = { ready: "good", completed: "good", unhealthy: "bad", restarting: "bad", unreachable: "bad" };
+
+// A tone is the class in style.css that marks a state as healthy or as a problem.
+export function containerTone(container) {
+  return TONES[container.state] || "neutral";
+}
+
+export function serviceTone(service) {
+  return service.is_completed || service.ready === service.replicas.length ? "good" : service.ready ? "warn" : "bad";
+}
+
 export function readiness(service) {
-  return `${service.ready}/${service.replicas.length} ready`;
+  return service.is_completed ? "completed" : `${service.ready}/${service.replicas.length} ready`;
+}
+
+// Empty if it is unknown.
+export function encryptionOf(link) {
+  return link.encrypted === null ? "" : link.encrypted ? "encrypted" : "unencrypted";
+}
+
+// The agent records when it lost the route to a host, which takes up to two minutes after the last contact.
+export function lastContact(peer) {
+  if (peer.is_me) return "";
+  if (peer.is_reachable) return "now";
+  return peer.lost_at_ms ? `before ${clock(peer.lost_at_ms)} UTC` : "moments ago";
 }
 
 // A problem's message up to its explanation, which follows a colon or is in parentheses. It has at least three words.

@@ -9,7 +9,7 @@ import { heightOf, shelfOf } from "./chips.mjs";
 import { svgOf } from "./svg.mjs";
 import { measure } from "./text_metrics.mjs";
 import { View } from "./viewport.mjs";
-import { TRANSPORTS, bytesPerSecond, called, count, transportOf } from "./format.mjs";
+import { TRANSPORTS, bytesPerSecond, called, count, encryptionOf, transportOf } from "./format.mjs";
 
 const COLOURS = ["ink", "muted", "ground", "surface", "halo", "edge", "me", "container", "lost", "accent", "found"];
 const SPACES = ["space0", "space1", "space2", "space3", "space4", "space5", "space6"];
@@ -170,13 +170,14 @@ export class Graph {
     if (!item) return "";
     if (section === "peers") return `${this.model.label(key)}, ${containers((this.model.containersOf.get(key) || []).length)}`;
     if (section === "containers") return [called(item), item.state, item.namespace && `in ${item.namespace}`, item.addresses.join(", ") || item.mac].filter(Boolean).join(", ");
-    if (section === "namespaces") return `${key}, ${containers(item.containers.length)}`;
+    if (section === "namespaces") return `${key}, ${item.problem || containers(item.containers.length)}`;
+    if (section === "networks") return [key, ...item.subnets.slice(0, 2), containers(this.model.membersOf(key).length)].join(", ");
     if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "healthy"}`;
     if (section === "problems") return `${item.level}: ${item.message}`;
     if (section === "policies") return item.problem || item.name;
     const rate = this.model.rates[key];
     const speed = rate ? `, ${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : "";
-    return `${this.model.label(item.one)} – ${this.model.label(item.two)}: ${TRANSPORTS[transportOf(item)].title}${speed}`;
+    return `${this.model.label(item.one)} – ${this.model.label(item.two)}: ${TRANSPORTS[transportOf(item)].title}, ${encryptionOf(item) || "encryption unknown"}${speed}`;
   }
 
   scene() {

@@ -27,6 +27,7 @@ const BELONGING = {
   ranges: (model, _key, item, add) => addHost(model, item.peer, add),
   containers: (_model, _key, item, add) => add("peers", item.peer),
   namespaces: (model, _key, item, add) => addContainers(model, item.containers, add),
+  networks: (model, key, _item, add) => addContainers(model, model.membersOf(key), add),
   services: (model, key, _item, add) => addContainers(model, model.behind(key), add),
   policies: (model, _key, item, add) => {
     for (const list of [item.selects, item.receives_from, item.sends_to]) addContainers(model, model.containersIn(list), add);

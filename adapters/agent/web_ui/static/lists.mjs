@@ -2,34 +2,47 @@
 // keyboard.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, inOrder, percent, readiness, transportOf } from "./format.mjs";
+import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, containerTone, inOrder, lastContact, percent, readiness, serviceTone, transportOf } from "./format.mjs";
 
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell
-const LONG = 20; // characters, from which a word of a cell may be broken
+const LONG = /[^\s.-]{21}/; // a word that may be broken anywhere; others break only at dots and hyphens
 const rankOf = (figure) => (figure ? parseFloat(figure) : -1);
 const yesNo = (value) => (value === null || value === undefined ? "" : value ? "yes" : "no");
 
 // The containers in a list of `peer\tcontainer`, or their number. Without a list, the policy restricts nothing.
-const among = (list, model) => {
-  if (list === null) return "any";
-  const names = model.containersIn(list).map((key) => called(model.section("containers").get(key)));
+const among = (list, model) => (list === null ? "any" : namesOf(model.containersIn(list), model));
+const namesOf = (keys, model) => firstOf(keys.map((key) => called(model.section("containers").get(key))));
+const firstOf = (names) => {
   if (names.length > NAMES_MAX) return `${names.slice(0, NAMES_MAX).join(" ")} and ${names.length - NAMES_MAX} more`;
   return names.join(" ") || "none";
 };
 
-// A container's DNS names without the domain, and without the hostname that Docker has generated.
+// A container's DNS names without the domain and the network, and without the hostname that Docker has generated.
 const shortNames = (item, model) => {
   const domain = `.${model.host.domain}`;
   const names = model.namesOfContainer(item).map(({ name }) => (name.endsWith(domain) ? name.slice(0, -domain.length) : name));
-  return names.filter((name) => !/^[0-9a-f]{12}(\.|$)/.test(name));
+  const unqualified = names.map((name) => name.replace(/\.([^.]+)\.?$/, (suffix, label) => (item.networks.includes(label) ? "" : suffix)));
+  return [...new Set(unqualified)].filter((name) => !/^[0-9a-f]{12}(\.|$)/.test(name));
+};
+
+// The tone of the cells that show a state, by section and column.
+const TONES = {
+  "peers Route": (item) => !item.is_reachable && !item.is_me && (item.is_revoked ? "neutral" : "bad"),
+  "links Transport": (item) => TRANSPORTS[transportOf(item)].tone,
+  "containers State": containerTone,
+  "projects Replicas": serviceTone,
+  "names Served": (item) => !item.is_present && "bad",
+  "services Problem": () => "bad",
+  "policies Problem": () => "bad",
+  "problems Level": (item) => item.level,
 };
 
 const GROUP_LISTS = {
   Project: ["projects", "Projects", [
     ["Project", (item) => item.project],
     ["Service", (item) => item.service],
-    ["Replicas", readiness, (item) => item.ready / item.replicas.length],
+    ["Replicas", readiness, (item) => (item.is_completed ? 1 : item.ready / item.replicas.length)],
     ["Hosts", (item, key, model) => item.peers.map((peer) => model.label(peer)).sort(inOrder).join(", ")],
     ["Networks", (item) => item.networks.join(", ")],
   ], "Compose services"],
@@ -46,15 +59,14 @@ const GROUP_LISTS = {
 const listsOf = (groupKind) => [
   ["peers", "Hosts", [
     ["Host", (item, key, model) => model.label(key)],
-    ["Peer name", (item, key) => key],
+    ["Address", (item) => item.address],
     ["Route", (item, key, model) => (item.is_me ? "this host" : item.is_revoked ? "revoked" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
+    ["Last contact", lastContact],
     ["Containers", (item, key, model) => (model.containersOf.get(key) || []).length],
-    ["Addresses", (item) => Number(item.addresses).toLocaleString("en"), (item) => Number(item.addresses)],
-    ["In use", (item) => item.active],
-    ["Short ID", (item) => item.short_id ?? ""],
     ["Version", (item) => item.version],
     ["Kind", (item) => (item.is_ephemeral ? "ephemeral" : "permanent")],
     ["Admitted by", admittedBy],
+    ["Peer name", (item, key) => key],
   ]],
   ["links", "Links", [
     ["Link", (item, key, model) => `${model.label(item.one)} – ${model.label(item.two)}`],
@@ -75,10 +87,16 @@ const listsOf = (groupKind) => [
     ["Networks", (item) => item.networks.join(", ")],
     ["Addresses", (item) => item.addresses.join(" ")],
     ["Ports", (item, key, model) => model.portsOf(key, item).join(", ")],
-    ["Names", (item, key, model) => shortNames(item, model).join(" ")],
+    ["Names", (item, key, model) => shortNames(item, model).join(", ")],
     ["Since (UTC)", (item) => clock(item.at_ms)],
   ]],
   GROUP_LISTS[groupKind],
+  ["networks", "Networks", [
+    ["Network", (item) => item.name],
+    ["Subnet", (item) => firstOf(item.subnets)],
+    ["Hosts", (item, key, model) => new Set(model.membersOf(key).map((id) => model.section("containers").get(id).peer)).size],
+    ["Containers", (item, key, model) => namesOf(model.membersOf(key), model), (item, key, model) => model.membersOf(key).length],
+  ]],
   ["names", "DNS records", [
     ["Name", (item) => item.name],
     ["Address", (item) => item.address],
@@ -124,6 +142,9 @@ const listsOf = (groupKind) => [
     ["Advice", (item) => item.advice],
   ]],
 ];
+
+// Allow a line break between the labels of a DNS name.
+const breakable = (text) => text.split(/(?=\.[a-z])/).flatMap((part, at) => (at ? [element("wbr"), part] : [part]));
 
 export class Lists {
   constructor(tabs, table, model, choose, changed) {
@@ -232,7 +253,7 @@ export class Lists {
         {},
         element("caption", {}, `${caption}: ${about}`),
         element("thead", {}, element("tr", {}, columns.map(([name], index) => this.head(name, index)))),
-        element("tbody", {}, shown.map(([key, cells]) => this.row(section, key, cells))),
+        element("tbody", {}, shown.map(([key, cells, item]) => this.row(section, key, cells, item))),
       ),
     );
   }
@@ -265,11 +286,16 @@ export class Lists {
     );
   }
 
-  row(section, key, [first, ...rest]) {
+  row(section, key, [first, ...rest], item) {
     const choose = () => this.choose(this.thing(section, key));
-    const head = section === "tries" ? first : element("button", { type: "button", class: "link", data: { key: `row ${key}` }, onclick: choose }, first);
+    const head = section === "tries" ? first : element("button", { type: "button", class: "link", data: { key: `row ${key}` }, onclick: choose }, breakable(first));
     const [, ...columns] = this.lists[this.shown][2];
-    const cells = rest.map((cell, at) => element("td", { class: cell.length > LONG ? "long" : null, data: { title: columns[at][0] } }, cell));
+    const cells = rest.map((cell, at) => {
+      const [title] = columns[at];
+      const tone = cell && TONES[`${section} ${title}`]?.(item);
+      const content = cell && element("span", { class: tone ? `state ${tone}` : null }, breakable(cell));
+      return element("td", { class: LONG.test(cell) ? "long" : null, data: { title } }, content);
+    });
     return element("tr", {}, element("th", { scope: "row" }, head), cells);
   }
 

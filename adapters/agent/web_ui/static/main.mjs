@@ -11,7 +11,7 @@ import { Model } from "./model.mjs";
 import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
 import { Time } from "./history_slider.mjs";
-import { TRANSPORTS, clock, count, headline, timeOfDay, transportOf } from "./format.mjs";
+import { TRANSPORTS, clock, count, encryptionOf, headline, timeOfDay, transportOf } from "./format.mjs";
 
 const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];
@@ -176,6 +176,7 @@ function showHead() {
   document.title = label ? `${label} – weave` : "weave";
   const links = new Map(Object.keys(TRANSPORTS).map((name) => [name, 0]));
   for (const link of model.section("links").values()) links.set(transportOf(link), links.get(transportOf(link)) + 1);
+  const established = [...model.section("links").values()].filter((link) => link.state === "established");
   const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me && !peer.is_revoked).length;
   const chips = [
     element("li", {}, element("b", {}, String(model.section("peers").size)), " hosts"),
@@ -185,6 +186,10 @@ function showHead() {
     ...[...links].filter(([, number]) => number).map(([name, number]) =>
       element("li", { title: TRANSPORTS[name].about }, swatch(name), " ", element("b", {}, String(number)), ` ${TRANSPORTS[name].title}`),
     ),
+    ...["encrypted", "unencrypted"].map((word) => {
+      const number = established.filter((link) => encryptionOf(link) === word).length;
+      return number ? element("li", { title: `Links that are ${word}` }, element("b", {}, number === established.length ? "all" : String(number)), ` ${word}`) : null;
+    }),
   ];
   refill(byId("counts"), chips);
   showHealth();
@@ -204,7 +209,7 @@ function showHealth() {
   if (health === state.health) return;
   state.health = health;
   if (!worst) {
-    refill(byId("health"), model.host.in_sync ? badge("healthy", "good") : badge("catching up", "warn"));
+    refill(byId("health"), model.host.in_sync ? badge("healthy", "good") : badge("catching up", "neutral"));
     return;
   }
   const onclick = () => {
@@ -321,7 +326,7 @@ byId("theme").addEventListener("click", () => {
   }
   showTheme(theme);
 });
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => graph.readColours());
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => showTheme(document.documentElement.dataset.theme));
 showTheme(THEMES.includes(kept("theme")) ? kept("theme") : "system");
 if (wanted.words.get("at")) travel();
 

@@ -1,7 +1,7 @@
 // The latest topology map from the agent, and indexes derived from it. For the items' fields, see
 // core/views/topology_map/build_snapshot.py.
 
-import { called, inOrder } from "./format.mjs";
+import { called, inOrder, serviceTone } from "./format.mjs";
 
 const EXPOSED = "weave:expose"; // the host's own address in the network, which is no container
 
@@ -52,6 +52,11 @@ export class Model {
     return this.host.is_node ? "Namespace" : "Project";
   }
 
+  // False if all containers are on named networks, whose subnets are outside the IP range.
+  get usesRange() {
+    return !this.section("networks").size || [...this.section("networks").values()].some((item) => !item.is_named);
+  }
+
   // Rebuild the indexes after every change; this takes a few milliseconds for a thousand containers.
   index() {
     const containers = this.section("containers");
@@ -71,10 +76,15 @@ export class Model {
     this.namesOf = group(this.section("names"), idOf);
     this.byId = new Map();
     for (const [key, item] of containers) for (const id of idsOf(item)) add(this.byId, id, key);
+    this.onNetwork = new Map();
+    for (const [key, item] of containers) for (const name of item.networks) add(this.onNetwork, name, key);
     this.problems = [...this.section("problems")].sort(([, one], [, other]) => one.order - other.order);
     this.servicesOf = group(this.section("projects"), (item) => item.project);
     this.byAddress = new Map([...containers].flatMap(([key, item]) => item.addresses.map((address) => [address.split("/")[0], key])));
     this.sections.set("namespaces", namespacesOf(containers, this.servicesOf.keys(), this.host.is_node));
+    for (const item of this.section("projects").values()) {
+      if (serviceTone(item) === "bad") this.section("namespaces").get(item.project).problem = `${item.service} has no ready replica`;
+    }
     this.served = new Map(); // container → `8080/tcp web`
     for (const { name, protocol, endpoints } of this.section("services").values()) {
       for (const { address, port } of endpoints) {
@@ -98,6 +108,11 @@ export class Model {
 
   namesOfContainer(item) {
     return idsOf(item).flatMap((id) => this.namesOf.get(id) || []).map((key) => this.section("names").get(key));
+  }
+
+  // Ids of the containers on a network.
+  membersOf(network) {
+    return this.onNetwork.get(network) || [];
   }
 
   // Ids of the containers that serve a service.

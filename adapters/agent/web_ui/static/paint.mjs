@@ -5,7 +5,7 @@
 import { colourOf, paintBar, paintBars, spaceColour } from "./bars.mjs";
 import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
 import { reachOf, wayOf } from "./highlight.mjs";
-import { CHIP_FONT } from "./chips.mjs";
+import { CHIP_FONT, hasProblem } from "./chips.mjs";
 import { fitted, measure } from "./text_metrics.mjs";
 import { TRANSPORTS, brief, bytesPerSecond, isReady, plain, transportOf } from "./format.mjs";
 
@@ -19,7 +19,8 @@ const RECEDED_MAX = 1500; // links, from which usual ones are drawn only for the
 const HOSTS_MAX = 400; // from which that holds for slow links, too: they would cover the hosts
 const BAR_MIN = 1.5; // height in pixels of a container that is drawn by itself
 const ROUND_MIN = 90; // width in pixels of a card with round corners
-const BADGES_MAX = 12;
+const BADGES_MAX = 48;
+const BADGE_PLACES = [0.5, 0.3, 0.7, 0.12, 0.88]; // along the visible part of a link; the first free one is used
 const FEW = 12; // hosts to which a service or policy has lines
 
 // `scene` has: model, layout, view, shelf, colours, lineColours, bright, lit, guarded, selected, found.
@@ -180,7 +181,7 @@ function paintTitle({ context, model, colours, faces, selected }, card, opacity)
   context.fillStyle = isMe ? colours.surface : isReachable ? colours.ink : colours.lost;
   if (title >= 11) context.fillText(name, left + edge, top + title / 2 + 0.5);
   const [exposed] = (model.exposedOf.get(card.key) || []).map((key) => model.section("exposed").get(key).addresses[0]);
-  const note = !isReachable ? "unreachable" : exposed ? exposed.split("/")[0] : "";
+  const note = !isReachable ? "unreachable" : exposed ? exposed.split("/")[0] : isMe ? "this host" : "";
   const noteFont = `11px ${FAMILY}`;
   if (note && measure(name, font) + measure(note, noteFont) + 3 * edge < width) {
     context.font = noteFont;
@@ -225,7 +226,7 @@ function paintCells(part, card, opacity) {
     context.globalAlpha = (isBright("containers", key) ? opacity : FADED) * (face.isNamed || isFound ? 1 : BAR);
     context.fillStyle = isFound ? colours.found : guarded.has(key) ? colours.accent : colourOf(colours, item, namespaces);
     if (face.isNamed) paintNamed(part, face, key, item, left, top);
-    else paintBar(context, face, left, top);
+    else paintBar(context, face, item, left, top);
     if (selected && selected.section === "containers" && selected.key === key) {
       ring(context, colours, left + 2, top + 1, face.cell.width - 6, face.cell.height - 3, 5);
     }
@@ -238,7 +239,7 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
   const lines = cell.height < 2 * LINE ? [] : linesOf(model, key, item).slice(0, Math.floor((cell.height - 2) / LINE) - 1);
   const first = top + (cell.height - lines.length * LINE) / 2;
   if (!isReady(item)) {
-    context.strokeStyle = colours.lost;
+    context.strokeStyle = context.fillStyle;
     context.lineWidth = 1.6;
     context.strokeRect(left + 1, first - SIGN / 2, SIGN - 1, SIGN - 1);
   } else context.fillRect(left, first - SIGN / 2, SIGN, SIGN);
@@ -256,29 +257,32 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
   });
 }
 
-// Draw a padlock, if the link is encrypted, and its throughput at its visible midpoint, never on top of a card.
+// Draw a padlock, which is crossed out if the link is unencrypted, and its throughput, never on top of a card.
 function paintBadges({ context, model, layout, view, faces, colours, bright, isBright }) {
   const hasLocks = bright || !isCrowdedWith(layout);
-  const told = layout.links.filter(({ key, link }) => (model.rates[key] || (hasLocks && link.encrypted)) && isBright("links", key));
+  const hasLock = (link) => link.encrypted !== null && link.state === "established";
+  const told = layout.links.filter(({ key, link }) => (model.rates[key] || (hasLocks && hasLock(link))) && isBright("links", key));
   const taken = [...faces.values()].map(({ left, top, width, height }) => [left, top, left + width, top + height]);
-  let number = 0;
   told.sort((one, other) => Boolean(model.rates[other.key]) - Boolean(model.rates[one.key]));
-  for (const line of told) {
+  const isFree = (box) => !taken.some((other) => box[0] < other[2] && box[2] > other[0] && box[1] < other[3] && box[3] > other[1]);
+  for (const line of told.slice(0, BADGES_MAX)) {
     const { key, link, one, two } = line;
-    if (number >= BADGES_MAX) return;
     const rate = model.rates[key];
-    const text = rate ? bytesPerSecond(rate[0] + rate[1]) : "";
-    const width = (link.encrypted ? 14 : 0) + (text ? measure(text, `11px ${FAMILY}`) + 10 : 6);
-    const [x, y] = visibleMiddle(endsOf(line, view), faces.get(one), faces.get(two));
-    const box = [x - width / 2 - 2, y - 10, x + width / 2 + 2, y + 10];
-    if (taken.some((other) => box[0] < other[2] && box[2] > other[0] && box[1] < other[3] && box[3] > other[1])) continue;
-    taken.push(box);
-    number += 1;
-    paintBadge(context, colours, { x, y, width, text, isLocked: link.encrypted === true });
+    const places = BADGE_PLACES.map((share) => visiblePoint(endsOf(line, view), faces.get(one), faces.get(two), share));
+    // Without room for both, the padlock is drawn alone.
+    for (const text of [...(rate ? [bytesPerSecond(rate[0] + rate[1])] : []), ...(hasLock(link) ? [""] : [])]) {
+      const width = (link.encrypted === null ? 0 : 14) + (text ? measure(text, `11px ${FAMILY}`) + 10 : 4);
+      const boxAt = ([x, y]) => [x - width / 2 - 2, y - 10, x + width / 2 + 2, y + 10];
+      const place = places.find((point) => isFree(boxAt(point)));
+      if (!place) continue;
+      taken.push(boxAt(place));
+      paintBadge(context, colours, place, { width, text, encrypted: link.encrypted });
+      break;
+    }
   }
 }
 
-function paintBadge(context, colours, { x, y, width, text, isLocked }) {
+function paintBadge(context, colours, [x, y], { width, text, encrypted }) {
   context.globalAlpha = 1;
   context.fillStyle = colours.ground;
   context.beginPath();
@@ -286,12 +290,17 @@ function paintBadge(context, colours, { x, y, width, text, isLocked }) {
   context.fill();
   let left = x - width / 2 + 5;
   context.fillStyle = colours.muted;
-  if (isLocked) {
+  if (encrypted !== null) {
     context.strokeStyle = colours.muted;
     context.lineWidth = 1.4;
-    context.fillRect(left, y - 1, 8, 6);
+    if (encrypted) context.fillRect(left, y - 1, 8, 6);
+    else context.strokeRect(left, y - 1, 8, 6);
     context.beginPath();
     context.arc(left + 4, y - 1, 2.6, Math.PI, 0);
+    if (!encrypted) {
+      context.moveTo(left - 3, y - 6);
+      context.lineTo(left + 11, y + 7);
+    }
     context.stroke();
     left += 12;
   }
@@ -302,11 +311,11 @@ function paintBadge(context, colours, { x, y, width, text, isLocked }) {
   if (text) context.fillText(text, left, y + 0.5);
 }
 
-// The middle of that part of the line between two cards that neither covers.
-function visibleMiddle([from, to], one, two) {
+// A point on that part of the line between two cards that neither covers.
+function visiblePoint([from, to], one, two, share) {
   const [dx, dy] = [to[0] - from[0], to[1] - from[1]];
   const covered = ({ width, height }) => Math.min(0.5, Math.min(width / 2 / Math.abs(dx || 1e-9), height / 2 / Math.abs(dy || 1e-9)));
-  const along = (covered(one) + 1 - covered(two)) / 2;
+  const along = covered(one) + share * (1 - covered(one) - covered(two));
   return [from[0] + along * dx, from[1] + along * dy];
 }
 
@@ -326,11 +335,11 @@ function paintShelf({ context, shelf, colours, selected, found, view }) {
 
 function paintChip(context, colours, { thing, text, item, hasDot, x, y, width, height, pad, dot }, { selected, found }) {
   const isChosen = selected && selected.section === thing.section && selected.key === thing.key;
-  const isBad = Boolean(item && (item.trouble || item.problem));
+  const isBad = hasProblem(item);
   context.globalAlpha = 1;
-  context.fillStyle = isChosen ? colours.accent : item ? colours.surface : colours.ground;
+  context.fillStyle = isChosen ? (isBad ? colours.lost : colours.accent) : item ? colours.surface : colours.ground;
   const isFound = found.has(`${thing.section} ${thing.key}`);
-  context.strokeStyle = isFound ? colours.found : isChosen ? colours.accent : isBad ? colours.lost : colours.edge;
+  context.strokeStyle = isFound ? colours.found : isBad ? colours.lost : isChosen ? colours.accent : colours.edge;
   context.lineWidth = isFound ? 3 : isBad ? 1.5 : 1;
   context.beginPath();
   context.roundRect(x, y, width, height, 11);

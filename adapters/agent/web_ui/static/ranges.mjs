@@ -1,7 +1,8 @@
-// Shows the ownership of the IP range, as one bar for each address family.
+// The address bar: the subnets of named networks and, if it is in use, who owns the IP range of each address family.
 
 import { element, refill } from "./dom.mjs";
 
+const NETWORKS_MAX = 5;
 const PARTS_MAX = 400; // pieces of one strip; narrower ones could be neither seen nor hit
 
 export class Ranges {
@@ -13,13 +14,27 @@ export class Ranges {
 
   update(selected) {
     const strips = new Map();
-    for (const [key, item] of this.model.section("ranges")) {
+    for (const [key, item] of this.model.usesRange ? this.model.section("ranges") : []) {
       if (!strips.has(item.part)) strips.set(item.part, []);
       strips.get(item.part).push([key, item]);
     }
     const peer = this.peerOf(selected);
     const order = new Map([...this.model.section("peers").keys()].map((name, index) => [name, index]));
-    refill(this.parent, [...strips].map(([part, items]) => this.strip(part, items, peer, order)));
+    refill(this.parent, this.networks(selected), [...strips].map(([part, items]) => this.strip(part, items, peer, order)));
+  }
+
+  networks(selected) {
+    const named = [...this.model.section("networks").values()].filter((item) => item.is_named);
+    const piece = (section, key, text) =>
+      element("button", {
+        type: "button",
+        class: `piece network tint2${selected?.section === section && selected.key === key ? " chosen" : ""}`,
+        data: { key: `${section} ${key}` },
+        onclick: () => this.choose({ section, key }),
+      }, text);
+    const pieces = named.slice(0, NETWORKS_MAX).map(({ name, subnets }) => piece("networks", name, `${name} ${subnets.join(", ")}`));
+    if (named.length > NETWORKS_MAX) pieces.push(piece("lists", "networks", `+${named.length - NETWORKS_MAX}`));
+    return named.length ? element("div", { class: "strip", role: "group", "aria-label": "Subnets of the networks" }, element("div", { class: "pieces" }, pieces)) : null;
   }
 
   peerOf(selected) {

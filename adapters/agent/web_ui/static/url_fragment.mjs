@@ -3,7 +3,7 @@
 
 import { called } from "./format.mjs";
 
-const SECTIONS = { peers: "host", containers: "container", links: "link", services: "service", policies: "policy", namespaces: "namespace", ranges: "range" };
+const SECTIONS = { peers: "host", containers: "container", links: "link", services: "service", policies: "policy", namespaces: "namespace", networks: "network", ranges: "range" };
 
 // The selection as key-value pairs. Names are preferred; IDs are used only where a name is ambiguous.
 export function wordsOf(model, thing) {

@@ -38,6 +38,7 @@ APPS = (
     ("search", "index", 9200),
 )  # fmt: skip
 """Namespace, service and port."""
+NETWORKS = {"billing_default": "10.49.0.0/22", "shop_default": "10.48.0.0/22", "weave": "10.32.0.0/12"}
 MESH_MAX = 30
 """The largest number of hosts that form a full mesh; in larger networks, each host has only a few connections."""
 SAFE = str.maketrans("0123456789abcdef", "24567489bcdfghjk")
@@ -106,6 +107,9 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
         "policies": {
             f"{app[0]}/only-{app[1]}": _policy(app, items, all_containers) for app, items in apps[1:3] if items
         },
+        "networks": {
+            name: {"name": name, "subnets": [subnet], "is_named": name != "weave"} for name, subnet in NETWORKS.items()
+        },
         "ranges": dict(_ranges(hosts)),
         "projects": {
             f"{app[0]}\t{app[1]}": _project(app, items) for app, items in apps if items and items[0]["project"]
@@ -133,6 +137,7 @@ def _host(index: int, nickname: str, hosts: int) -> Item:
         "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_down,
         "is_me": index == 0, "via": "" if is_down or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
         "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
+        "address": f"198.18.{index // 250}.{index % 250 + 1}", "lost_at_ms": 1_798_000_000_000 if is_down else None,
         "is_revoked": False, "admitted_by": "" if index < 2 else "ams-01" if hosts > len(SHORT_NAMES) else "ann",
     }  # fmt: skip
 
@@ -150,7 +155,7 @@ def _links(hosts: int, rng: random.Random) -> Iterator[tuple[str, Item]]:
             link_id(_peer(low), _peer(high)),
             {
                 "one": _peer(low), "two": _peer(high), "state": "pending" if is_down else "established",
-                "transport": transport, "encrypted": True if low == 0 else None, "mtu": 1376 if low == 0 else None,
+                "transport": transport, "encrypted": True, "mtu": 1376 if low == 0 else None,
                 "why": "", "ends": {},
             },
         )  # fmt: skip
@@ -160,14 +165,16 @@ def _container(number: int, host: int) -> Item:
     namespace, service, _port = APPS[number % len(APPS)]
     digest = hashlib.sha256(str(number).encode()).hexdigest()
     is_pod = namespace in ("kube-system", "monitoring", "search")
+    network = "weave" if is_pod else f"{namespace}_default"
+    first, prefix = NETWORKS[network].split(".0.0/")
     suffix = digest.translate(SAFE)
     name = f"{service}-{suffix[:9]}-{suffix[9:14]}" if is_pod else f"{namespace}-{service}-{number // len(APPS) + 1}"
     return {
         "peer": _peer(host), "container": digest, "workload": f"{namespace}/{name}" if is_pod else "", "name": name,
         "namespace": namespace, "project": "" if is_pod else namespace, "service": service, "ifname": "ethwe",
-        "holders": [digest], "networks": ["weave"], "state": _state(number, host),
+        "holders": [digest], "networks": [network], "state": _state(number, host),
         "mac": f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}",
-        "addresses": [f"10.{32 + host % 16}.{number // 250}.{number % 250 + 1}/12"],
+        "addresses": [f"{first}.{number // 250}.{number % 250 + 1}/{prefix}"],
         "netns": f"/proc/{1000 + number}/ns/net",
         "ports": ["9153/tcp metrics"] if is_pod else [], "why": "docker", "at_ms": 1_798_000_000_000 + number * 1000,
         "is_up": (number != 3) if host == 0 else None, "waits_for": "an address" if host == 0 and number == 3 else "",
@@ -204,7 +211,7 @@ def _problems(peers: Section, services: Section) -> Iterator[tuple[str, Item]]:
 def _project(app: tuple[str, str, int], items: list[Item]) -> Item:
     return {
         "project": app[0], "service": app[1], "ready": sum(item["state"] == "ready" for item in items),
-        "peers": list(dict.fromkeys(str(item["peer"]) for item in items)), "networks": ["weave"],
+        "peers": list(dict.fromkeys(str(item["peer"]) for item in items)), "networks": items[0]["networks"],
         "replicas": [{key: item[key] for key in ("peer", "name", "state")} for item in items],
     }  # fmt: skip
 

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -109,14 +110,14 @@ def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: 
 
 
 def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
-    assert "10.32.0.1" not in texts_of(page)
+    assert "10.48.0.1" not in texts_of(page)
     page.evaluate("document.getElementById('canvas').focus()")
     page.press("Enter")
     page.press("Enter")
     for _ in range(6):
         page.press("+")
     assert [text for text in texts_of(page) if text.startswith("port ")]
-    assert "10.32.0.1" in texts_of(page)
+    assert "10.48.0.1" in texts_of(page)
 
 
 def test_arrow_keys_move_between_containers_in_layout_order(page: Browser) -> None:
@@ -162,18 +163,18 @@ def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: 
     assert "HOST" in details(page)
     navigate(page, "#container=gone&at=nonsense&list=nothing&sort=-x")
     page.wait_for("!document.body.dataset.mode")
-    assert "NETWORK" in details(page)
+    assert "OVERVIEW" in details(page)
     assert page.console == []
 
 
 def test_list_sorting_and_filtering_are_linked_to_the_url(page: Browser) -> None:
     navigate(page, "#list=peers")
-    sort = "document.querySelectorAll('#table thead button')[3].click()"
+    sort = "document.querySelectorAll('#table thead button')[4].click()"
     page.evaluate(sort)
-    numbers = [int(text) for text in column(page, 3)]
+    numbers = [int(text) for text in column(page, 4)]
     assert numbers == sorted(numbers)
     page.evaluate(sort)
-    assert [int(text) for text in column(page, 3)] == numbers[::-1]
+    assert [int(text) for text in column(page, 4)] == numbers[::-1]
     assert page.evaluate("document.querySelector('th[aria-sort]').getAttribute('aria-sort')") == "descending"
     assert page.evaluate("location.hash") == "#list=peers&sort=-containers"
     navigate(page, "#list=containers&sort=-host&find=project:shop+web")
@@ -187,7 +188,7 @@ def test_no_list_overflows_horizontally(page: Browser) -> None:
     hidden = "['table', 'list-tabs'].map((id) => document.getElementById(id)).map((e) => e.scrollWidth - e.clientWidth)"
     for width in (390, 1366, 1440):
         page.device(width, 900)
-        for name in ("peers", "links", "containers", "projects", "names", "services", "policies", "ranges", "problems"):
+        for name in page.evaluate("[...document.getElementById('list-tabs').children].map((tab) => tab.id.slice(5))"):
             assert navigate(page, f"#list={name}").evaluate(hidden) == [0, 0], (width, name)
 
 
@@ -235,4 +236,39 @@ def test_small_share_of_the_range_is_not_shown_as_zero(page: Browser) -> None:
 def test_locked_network_shows_who_admitted_each_host(page: Browser) -> None:
     assert "locked" in page.evaluate("document.getElementById('counts').innerText")
     navigate(page, "list=peers")
-    assert column(page, 9)[:3] == ["password", "password", "ams-01"]
+    assert column(page, 7)[:3] == ["password", "password", "ams-01"]
+
+
+def test_choosing_a_network_lists_and_highlights_its_containers(page: Browser) -> None:
+    navigate(page, "list=networks")
+    assert (column(page, 0)[1], column(page, 1)[1]) == ("shop_default", "10.48.0.0/22")
+    assert column(page, 3)[1].startswith("shop-web-1 shop-db-1")
+    page.evaluate("document.querySelectorAll('#table tbody button')[1].click()")
+    page.wait_for("/10.48.0.0.22\\s+75 containers/.test(document.getElementById('details').innerText)")
+    assert page.evaluate("location.hash").startswith("#network=shop_default")
+    labels = ElementTree.fromstring(navigate(page, "network=shop_default").evaluate(EXPORT_SCRIPT)).iter(f"{SVG}text")
+    bright = {label.text for label in labels if float(label.get("opacity", 1)) == 1}
+    assert {"shop_default", "web-1"} <= bright
+    assert "coredns" not in bright
+
+
+def test_project_shows_its_services_by_host_and_by_network(page: Browser) -> None:
+    text = " ".join(details(navigate(page, "namespace=shop")).split())
+    assert "Services by host ams-01 web ready" in text
+    assert re.search(r"Services by network shop_default web \d+/25 ready db", text)
+
+
+def test_failing_states_differ_from_healthy_ones_in_colour_and_by_a_sign(page: Browser) -> None:
+    script = """Object.fromEntries([...document.querySelectorAll('#table .state')].map((cell) =>
+        [cell.innerText, [getComputedStyle(cell).color, getComputedStyle(cell, '::before').content]]))"""
+    looks = {}
+    for name in ("containers", "projects", "links"):
+        looks |= navigate(page, f"list={name}").evaluate(script)
+    for failing in ("unreachable", "24/25 ready", "down", "stream"):
+        assert not set(looks[failing]) & set(looks["ready"]), failing
+    assert "sleeve" not in looks
+
+
+def test_hosts_lead_with_their_address_and_last_contact(page: Browser) -> None:
+    navigate(page, "list=peers&find=unreachable")
+    assert column(page, 1) + column(page, 3) == ["198.18.0.18", "before 2026-12-23 04:26:40 UTC"]

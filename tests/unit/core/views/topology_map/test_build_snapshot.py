@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +12,8 @@ from core.facts.types import AttachmentRecord, LinkRecord, gone, put
 from core.views.topology_map import build_snapshot as drawing
 from core.views.topology_map.build_snapshot import link_id
 from crdt.fact import Change
-from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, INCARNATION, Hosts
+from tests.unit.core.views.history import past_of
+from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, CONFIG, INCARNATION, Hosts
 
 AB, BC = link_id(ANN, BOB), link_id(CAT, BOB)
 
@@ -94,3 +96,24 @@ def test_oversized_section_is_truncated_with_a_warning(hosts: Hosts, monkeypatch
     assert len(topology["peers"]) == 2
     messages = [problem["message"] for problem in topology["problems"].values()]
     assert "there are more than 2 peers: the others are not shown" in messages
+
+
+@pytest.mark.parametrize(("ends", "expected"), [(("on", "on"), True), (("off", ""), False), (("on", ""), None)])
+def test_link_between_other_hosts_is_encrypted_if_both_report_it(
+    hosts: Hosts, ends: tuple[str, str], expected: bool | None
+) -> None:
+    for (end, remote), encryption in zip(((BOB, CAT), (CAT, BOB)), ends, strict=True):
+        hosts.publish(
+            end, put(link_key(remote), LinkRecord("192.0.2.9:1", True, True, "sleeve", encryption=encryption))
+        )
+    past = past_of(hosts, replace(CONFIG, has_password=True))
+    assert drawing.draw(past.describe(), past.context.facts)["links"][BC]["encrypted"] is expected
+
+
+def test_networks_have_their_subnets_and_hosts_their_addresses(hosts: Hosts) -> None:
+    hosts.attach(ANN, "weave:expose", "10.32.0.7")
+    hosts.run(CAT, "shop-web-1", "10.57.0.9 shop_front", "10.58.0.9 shop_back")
+    topology = hosts.snapshot()
+    subnets = {name: item["subnets"] for name, item in topology["networks"].items()}
+    assert subnets == {"shop_back": ("10.58.0.0/24",), "shop_front": ("10.57.0.0/24",)}
+    assert [item["address"] for item in topology["peers"].values()] == ["192.0.2.1", "192.0.2.2", "192.0.2.3"]

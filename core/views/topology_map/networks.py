@@ -1,0 +1,18 @@
+"""Lists the subnets of the networks that have containers, for the web UI and `weave status`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from core.facts.types import AttachmentRecord
+from core.types import Subnet, cidr_of
+
+
+def subnets_by_network(attachments: Iterable[tuple[str, AttachmentRecord]]) -> dict[str, tuple[str, ...]]:
+    """Return the subnets in use on each network, sorted by name. Each attachment is paired with its network."""
+    networks: dict[str, dict[Subnet, None]] = {}
+    for name, record in attachments:
+        subnets = networks.setdefault(name, {})
+        for text in record.addresses:
+            subnets[cidr_of(text).subnet] = None
+    return {name: tuple(sorted(map(str, networks[name]))) for name in sorted(networks)}
