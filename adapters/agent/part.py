@@ -28,8 +28,10 @@ Row = tuple[str, str, Handler]
 
 
 class Audience(Enum):
-    """The listeners on which a route is served. The control socket serves all but `BROWSERS`."""
+    """The listeners on which a route is served. The control socket serves all but `PUBLIC` and `BROWSERS`."""
 
+    PUBLIC = "public"
+    """`--metrics-addr` only, where it replaces a route with the same path."""
     MONITORS = "monitors"
     """`--metrics-addr`, `--status-addr` and `--http-addr`."""
     WATCHERS = "watchers"
@@ -64,6 +66,8 @@ class Entry(NamedTuple):
     key: str
     """The name of its section in the report."""
     section: Mapping[str, Any]  # JSON of any kind
+    terminal_lines: tuple[tuple[str, str], ...] = ()
+    """The block for people, if `lines` has wording that only Weave Net's scripts need."""
 
 
 class StartError(Exception):

@@ -6,11 +6,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from adapters.agent.dns.process import DnsServerProcess
+from adapters.agent.http.outages import Health, host_health, project_health
 from adapters.agent.http.request_scheduling import Shared, Snapshot
 from adapters.agent.link_figures import LinkFigures
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
+from core.defaults import DOCKER_NETWORK
+from core.facts.types import AttachmentRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.link_quality import LinkQuality
 from core.health.problems import Problem
@@ -21,6 +24,7 @@ from core.views.hosts import Item, hosts, projects
 from core.views.problem_list import all_problems
 from core.views.shared_dns_names import shared_names
 from core.views.status import Status
+from core.views.topology_map.networks import subnets_by_network
 
 
 class StatusReader:
@@ -91,6 +95,22 @@ class StatusReader:
         replica = self._replica
         local = (*policy_bypasses(replica.facts, replica.policy.tables), *unpublished(replica.inventory.left_out))
         return all_problems(status, replica.facts, local)
+
+    def host_health(self) -> Health:
+        """Return whether this host works. O(all facts)."""
+        status, allocator = self.read(), self._replica.allocator
+        refusal = allocator.suspension if allocator.is_suspended else ""
+        return host_health(status, self._replica.facts, self.problems(status), refusal)
+
+    def project_health(self) -> dict[str, Health]:
+        """Return whether each Compose project works. O(all facts)."""
+        status = self.read()
+        return project_health(status, self._replica.facts, self.problems(status))
+
+    def networks(self) -> dict[str, tuple[str, ...]]:
+        """Return the subnets of the named networks, and of all other interfaces under `weave`. O(containers)."""
+        attachments = self._replica.facts.all(AttachmentRecord)
+        return subnets_by_network((record.network or DOCKER_NETWORK, record) for _, _, record in attachments)
 
     def shared_names(self) -> dict[str, list[str]]:
         """Return the DNS names that resolve to several Compose projects, with these projects. O(all facts)."""

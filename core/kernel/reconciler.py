@@ -98,6 +98,8 @@ class FailingOperation:
     retry_after_ms: int
     is_alarm: bool = False
     """Whether writing a firewall table fails persistently."""
+    lacking: type[KernelObject] | None = None
+    """The type of the object, if creating or changing it fails persistently."""
 
 
 class DesiredState(Protocol):
@@ -175,6 +177,9 @@ class Reconciler(Component):
                 getattr(failure.result, "hint", ""),
                 max(0, failure.due_ms - self._context.at.mono_ms),
                 isinstance(failure.op.object, FIREWALL_TABLES) and failure.delay_ms >= ALARM_DELAY_MS,
+                type(failure.op.object)
+                if failure.op.verb is not Verb.REMOVE and failure.delay_ms >= ALARM_DELAY_MS
+                else None,
             )
             for failure in self.failures
         )

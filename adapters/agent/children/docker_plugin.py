@@ -10,6 +10,7 @@ from adapters.agent.part import AgentPart, Entry
 from adapters.shared.docker.plugin_listener import open_listener
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
+from core.health.problems import Problem
 from core.log_level import WriteLog
 
 
@@ -24,6 +25,8 @@ def docker_plugin(settings: Settings, log: WriteLog) -> AgentPart:
 class DockerPlugin(DockerProcess):
     """The Docker network plugin's process."""
 
+    kind_when_down = Problem.DOCKER_PLUGIN_DOWN
+
     def __init__(self, options: PluginOptions, runtime: Path, log: WriteLog) -> None:
         command = module_command("adapters.docker_plugin", options.to_text())
         process = PersistentProcess(PLUGIN, command, runtime, alone_s=ORPHAN_TIMEOUT_S)
@@ -34,7 +37,8 @@ class DockerPlugin(DockerProcess):
         """Return the status entry with the driver names that Docker uses."""
         first, last = self._drivers[0].name, self._drivers[-1].name
         section = {"Config": {"EnableV2": False}, "DriverName": first, "MeshDriverName": last}
-        return Entry((("Service", "plugin (legacy)"), ("DriverName", first)), "Plugin", section)
+        for_people = (("Service", "plugin"), ("Drivers", ", ".join(driver.name for driver in self._drivers)))
+        return Entry((("Service", "plugin (legacy)"), ("DriverName", first)), "Plugin", section, for_people)
 
     def open_sockets(self, inherited: Sockets) -> Sockets:
         """Return the listeners. Raises: ListenError."""

@@ -26,11 +26,14 @@ from adapters.shared.children.control_socket import ALARM, ALARM_SIZE_MAX
 from adapters.shared.children.problem_lines import decode_problems
 from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
-from core.health.diagnostic import ReportedProblem
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import WriteLog
 
 ORPHAN_TIMEOUT_S = 600.0
 """How long they keep running without an agent: longer than an upgrade, or an agent's startup on a busy host."""
+FAILED_STARTS_MAX = 3
+"""A process that has been started more often without becoming ready raises an alarm."""
 
 Sockets = Mapping[str, socket.socket]
 """Listening sockets, by address."""
@@ -39,23 +42,27 @@ Sockets = Mapping[str, socket.socket]
 class DockerProcess(AgentPart):
     """The base class for the proxy and plugin processes."""
 
+    kind_when_down = Problem.JOB_FAILING
+
     def __init__(self, process: PersistentProcess, name: str, log: WriteLog) -> None:
         self.name = name
         self._process = process
         self._sockets: Sockets = {}
         self._is_ready = asyncio.Event()
         self._problems: Sequence[ReportedProblem] = ()
-        self._supervisor = Supervisor(
-            process, name, log, connect=lambda: process.connect(self._sockets), follow=self._follow
-        )
+        self._starts = 0
+        """Since the process was last ready."""
+        self._supervisor = Supervisor(process, name, log, connect=self._connect, follow=self._follow)
 
     def open_sockets(self, inherited: Sockets) -> Sockets:
         """Return the listening sockets; `inherited` holds those of a previous process. May block."""
         raise NotImplementedError
 
     def problems(self) -> Iterator[ReportedProblem]:
-        """Yield the problems that the process has sent."""
-        return (replace(problem, result=f"in {self.name}, {problem.result}") for problem in self._problems)
+        """Yield the problems that the process has sent, or that it does not start."""
+        if self._starts > FAILED_STARTS_MAX:
+            yield alarm(self.kind_when_down, f"{self.name} is down: its process fails to start", "see the agent's log")
+        yield from (replace(problem, result=f"in {self.name}, {problem.result}") for problem in self._problems)
 
     async def start(self) -> None:
         """Open the listening sockets, and start the process. Raises: StartError."""
@@ -79,6 +86,10 @@ class DockerProcess(AgentPart):
         for sock in self._sockets.values():
             sock.close()
 
+    def _connect(self) -> socket.socket:
+        self._starts += 1
+        return self._process.connect(self._sockets)
+
     async def _follow(self, connection: socket.socket) -> str:
         connection.setblocking(False)
         partial = b""
@@ -97,6 +108,7 @@ class DockerProcess(AgentPart):
             self._problems = decode_problems(line)
         else:
             await asyncio.to_thread(self._process.retire_predecessors)
+            self._starts = 0
             self._is_ready.set()
 
 

@@ -52,6 +52,7 @@ class DockerProxy(DockerProcess):
     """
 
     job = "following Docker's socket permissions and TLS settings"
+    kind_when_down = Problem.DOCKER_PROXY_DOWN
 
     def __init__(self, options: ProxyOptions, runtime: Path, data: Path, log: WriteLog) -> None:
         super().__init__(_process(options, runtime), "the Docker proxy", log)

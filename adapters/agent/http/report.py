@@ -13,6 +13,7 @@ from adapters.agent.http.policy_text import policy_entries
 from adapters.agent.http.service_text import service_entry
 from adapters.agent.part import Entry
 from core.dns.status import NameStatus
+from core.health.diagnostic import LEVELS, ReportedProblem
 from core.health.drop_counters import Counters
 from core.ipam.status import PendingStatus
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
@@ -30,6 +31,7 @@ def report(
     parts: Iterable[Entry] = (),
     *,
     is_ready: bool = True,
+    problems: Iterable[ReportedProblem] | None = None,
 ) -> dict[str, Any]:
     """Return the report, with Weave Net's field names. `parts` are the status entries of the agent's components."""
     document: dict[str, Any] = {
@@ -44,7 +46,21 @@ def report(
         document["DNS"] = _dns(status)
     document |= {entry.key: entry.section for entry in parts}
     document["Weavenet"] = {**_weavenet_section(status), "Dropped": _dropped(counters)}
+    if problems is not None:
+        document["Weavenet"]["Problems"] = list(map(problem_entry, problems))
     return document
+
+
+def problem_entry(problem: ReportedProblem) -> dict[str, str]:
+    """Return a problem as JSON. `kind`, `level` and `check` are the labels of the metric `weave_problems`."""
+    return {
+        "kind": str(problem.kind),
+        "level": LEVELS[problem.verdict],
+        "check": problem.what,
+        "subject": problem.subject,
+        "message": problem.result,
+        "advice": problem.advice,
+    }
 
 
 def _router(status: Status) -> dict[str, Any]:

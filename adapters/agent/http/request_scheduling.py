@@ -1,8 +1,8 @@
 """Keeps expensive HTTP requests from starving the agent's event loop or each other.
 
 `Shared` coalesces concurrent status requests into one computation, which takes 0.1 s with 100 hosts and 10,000
-containers. A request always gets a status that was computed after it arrived. Under load, computations are rate-limited
-by a pause proportional to the duration of the last one.
+containers. By default, a request gets a status that was computed after it arrived. Under load, computations are
+rate-limited by a pause proportional to the duration of the last one.
 
 `BackgroundWork` runs long jobs on a worker thread, and shortens the GIL switch interval meanwhile, so that the event
 loop stays responsive.
@@ -36,8 +36,13 @@ _previous_intervals_s: list[float] = []
 class Shared(Generic[T]):
     """Coalesces concurrent callers into one computation."""
 
-    def __init__(self, make: Callable[[], Awaitable[T]], clock_s: Callable[[], float] = time.monotonic) -> None:
-        """`make` computes the value; it never runs concurrently with itself."""
+    def __init__(
+        self, make: Callable[[], Awaitable[T]], clock_s: Callable[[], float] = time.monotonic, *, reuse_s: float = 0.0
+    ) -> None:
+        """`make` computes the value; it never runs concurrently with itself. A value is reused for `reuse_s`."""
+        self._reuse_s = reuse_s
+        self._last: tuple[T, float] | None = None
+        """The last value and when it expires, if values are reused."""
         self._make = make
         self._clock_s = clock_s
         self._pending: asyncio.Task[T] | None = None
@@ -45,7 +50,9 @@ class Shared(Generic[T]):
         self._due_s = 0.0
 
     async def get(self) -> T:
-        """Return a value whose computation started after this call. Propagates the exceptions of `make`."""
+        """Return a value whose computation started after this call, or a reused one. Raises what `make` raises."""
+        if self._last is not None and self._clock_s() < self._last[1]:
+            return self._last[0]
         if self._pending is None:
             self._pending = asyncio.create_task(self._read())
         # Cancelling this caller must not cancel the computation that others are awaiting.
@@ -58,10 +65,13 @@ class Shared(Generic[T]):
             self._pending = None
             begin_s = self._clock_s()
             try:
-                return await self._make()
+                value = await self._make()
             finally:
                 end_s = self._clock_s()
                 self._due_s = end_s + REST * (end_s - begin_s)
+            if self._reuse_s:
+                self._last = value, end_s + self._reuse_s
+            return value
 
 
 class Snapshot:

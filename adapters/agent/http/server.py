@@ -8,6 +8,7 @@ when its client disconnects.
 from __future__ import annotations
 
 import asyncio
+import shlex
 import socket
 from collections.abc import Iterable, Sequence
 from functools import partial
@@ -21,8 +22,8 @@ from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart, Audience, Route, Row
 from adapters.shared.options.settings import Settings
 
-MONITORS, WATCHERS, READERS, BROWSERS, ROOT = Audience
-HOST_CHECK_EXEMPT = ("/metrics", "/readyz")
+PUBLIC, MONITORS, WATCHERS, READERS, BROWSERS, ROOT = Audience
+HOST_CHECK_EXEMPT = (PUBLIC, MONITORS)
 """Exempt from the Host check: remote monitoring and load balancers request these under names unknown to this host."""
 
 
@@ -46,11 +47,12 @@ class HttpServer(AgentPart):
             routes = self._guarded(settings.http, _for_audiences(all_routes, BROWSERS, MONITORS, WATCHERS, READERS))
             refused = [(route.method, route.path, self._refuse) for route in _for_audiences(all_routes, ROOT)]
             await self._open_tcp(settings.http, [*routes, *refused], "--http-addr")
-        if settings.status:
+        if settings.status and settings.status != settings.metrics:
             routes = self._guarded(settings.status, _for_audiences(all_routes, WATCHERS, MONITORS))
             await self._open_tcp(settings.status, routes, "--status-addr")
-        if settings.metrics and settings.metrics != settings.status:
-            routes = self._guarded(settings.metrics, _for_audiences(all_routes, MONITORS))
+        if settings.metrics:
+            shared = (WATCHERS,) if settings.metrics == settings.status else ()
+            routes = self._guarded(settings.metrics, _for_audiences(all_routes, *shared, MONITORS, PUBLIC))
             await self._open_tcp(settings.metrics, routes, "--metrics-addr")
         await self._open_socket(settings.socket, "WEAVE_RUNTIME_DIR", all_routes)
 
@@ -72,8 +74,8 @@ class HttpServer(AgentPart):
         names = (*local_hostnames(socket.gethostname()), self._settings.config.nickname, *self._settings.http_names)
         unguarded = () if is_loopback(host) else HOST_CHECK_EXEMPT
         return [
-            (method, path, handler if path in unguarded else guarded(handler, host, names))
-            for method, path, handler, *_ in routes
+            (method, path, handler if audience in unguarded else guarded(handler, host, names))
+            for method, path, handler, audience in routes
         ]
 
     async def _open_tcp(self, address: str, rows: Sequence[Row], option: str) -> None:
@@ -82,19 +84,21 @@ class HttpServer(AgentPart):
         self._listeners.append(listener)
 
     async def _open_socket(self, path: Path, option: str, routes: Sequence[Route]) -> None:
-        rows = [route[:3] for route in routes if route.audience is not BROWSERS]
+        rows = [route[:3] for route in routes if route.audience not in (PUBLIC, BROWSERS)]
         listener = HttpListener(rows, connections_max=ROOT_CONNECTIONS_MAX)
         await listener.open_socket(path, option)
         self._listeners.append(listener)
 
     async def _refuse(self, request: web.Request) -> web.Response:
-        hint = f"curl --unix-socket {self._settings.socket} -X {request.method} http://weave{request.path}"
-        return web.Response(status=403, text=f"changes require root and the control socket: {hint}\n")
+        url = shlex.quote(f"http://weave{request.rel_url}")
+        hint = f"curl --unix-socket {self._settings.socket} -X {request.method} {url}"
+        return web.Response(status=403, text=f"this request requires root and the control socket: {hint}\n")
 
     async def _stop(self, _request: web.Request) -> web.Response:
         asyncio.get_running_loop().call_soon(partial(self._loop.stop, is_final=True))
         return web.Response(status=204)
 
 
-def _for_audiences(routes: Iterable[Route], *audiences: Audience) -> list[Route]:
-    return [route for route in routes if route.audience in audiences]
+def _for_audiences(routes: Sequence[Route], *audiences: Audience) -> list[Route]:
+    """Return the routes of some audiences. Of two with the same method and path, that of the later audience wins."""
+    return list({route[:2]: route for audience in audiences for route in routes if route.audience is audience}.values())

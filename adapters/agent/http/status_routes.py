@@ -45,10 +45,10 @@ class StatusRoutes(AgentPart):
     def routes(self) -> Iterable[Route]:
         """Return the routes."""
         yield Route("GET", "/metrics", self._show_metrics, Audience.MONITORS)
+        yield Route("GET", "/readyz", self._show_readiness, Audience.MONITORS)
         yield from routes_for(
             Audience.WATCHERS,
             [
-                ("GET", "/readyz", self._show_readiness),
                 ("GET", "/status", self._text_handler(self._status_text)),
                 ("GET", "/status/targets", self._text_handler(status_text.targets_text)),
                 ("GET", "/status/connections", self._text_handler(status_text.connections_text)),
@@ -66,7 +66,7 @@ class StatusRoutes(AgentPart):
         yield from routes_for(
             Audience.READERS,
             [
-                ("GET", "/status-blocks", self._text_handler(partial(self._status_text, has_problems=False))),
+                ("GET", "/status-blocks", self._text_handler(self._terminal_text)),
                 ("GET", "/version", self._show_version),
                 ("GET", "/peers", self._json_handler(report_excerpts.peers_json)),
                 ("GET", "/waiting", self._json_handler(report_excerpts.waiting_json)),
@@ -74,9 +74,9 @@ class StatusRoutes(AgentPart):
                 ("GET", "/alarms", self._json_handler(report_excerpts.alarms_json)),
             ],
         )
+        yield Route("GET", "/hosts", self._show_hosts, Audience.READERS)
         yield Route("GET", "/hosts/public", self._show_hosts, Audience.READERS)
         yield Route("GET", "/projects", self._show_projects, Audience.READERS)
-        yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
         yield Route("GET", "/shared-names", self._show_shared_names, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
 
@@ -109,17 +109,23 @@ class StatusRoutes(AgentPart):
         return web.Response(text=self._status.version)
 
     async def _show_readiness(self, _request: web.Request) -> web.Response:
-        """The readiness probe: 200 once containers can be attached."""
+        """The readiness probe: 200 once the agent has started. `/healthz` reports later failures."""
         is_ready = self._status.is_ready
         return web.Response(text="ok\n") if is_ready else web.Response(status=503, text="not ready yet\n")
 
-    def _status_text(self, status: Status, *, has_problems: bool = True) -> str:
-        return status_text.status_text(status, self._status.entries(), has_problems=has_problems)
+    def _status_text(self, status: Status) -> str:
+        return status_text.status_text(
+            status, self._status.entries(), self._status.networks(), self._status.problems(status)
+        )
+
+    def _terminal_text(self, status: Status) -> str:
+        return status_text.terminal_text(status, self._status.entries(), self._status.networks())
 
     async def _read_report(self) -> Callable[[], dict[str, Any]]:
         """Return a function that computes the report; it may run on any thread."""
         snapshot, counters = await self._status.snapshot(), await self._kernel.counters()
-        return partial(report, snapshot.status, counters, self._status.entries(), is_ready=self._status.is_ready)
+        problems, entries = await self._problems(snapshot), self._status.entries()
+        return partial(report, snapshot.status, counters, entries, is_ready=self._status.is_ready, problems=problems)
 
     async def _make_report(self) -> str:
         build_report = await self._read_report()

@@ -5,16 +5,17 @@ Scripts for Weave Net parse these lines, so their format must not change.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 from adapters.agent.http.sanitize import lines_of
 from adapters.agent.part import Entry
 from adapters.shared.container_ids import with_short_ids
 from core.config import WEAVE_NET
-from core.defaults import ENDPOINT
+from core.defaults import DOCKER_NETWORK, ENDPOINT
 from core.dns.status import NameStatus
-from core.health.diagnostic import WARNING
+from core.health.diagnostic import WARNING, ReportedProblem
+from core.health.problems import Problem
 from core.ipam.address_range import amount
 from core.ipam.status import OwnerStatus, PartStatus
 from core.mesh.status import ConnectionStatus
@@ -27,41 +28,33 @@ from core.views.status import Status
 STATES = ("established", "pending", "retrying", "failed", "connecting", "departed")
 LABEL_WIDTH = 15
 PROBLEM_LABELS = ("Alarm", "Warning", "Trouble")
+SHOWN_AS_TROUBLE = (Problem.DNS_LISTENER, Problem.SERVICE, Problem.POLICY_INVALID, Problem.POLICY_STRICTER)
+LISTED_MAX = 10
+"""More networks or warnings would hide the other blocks."""
+Networks = Mapping[str, Sequence[str]]
+"""The subnets of the networks that have containers."""
 Block = Sequence[tuple[str, str]]
 """Labels and values. A block that has nothing but its heading is not shown."""
 
 
-def status_text(status: Status, parts: Iterable[Entry] = (), *, has_problems: bool = True) -> str:
-    """Return `weave status` without the surrounding blank lines. `parts` are the entries of the agent's components.
+def status_text(
+    status: Status,
+    parts: Iterable[Entry] = (),
+    networks: Networks | None = None,
+    problems: Iterable[ReportedProblem] = (),
+) -> str:
+    """Return piped `weave status` without the surrounding blank lines. `parts` are the components' entries."""
+    warnings = {problem.result: problem.text for problem in status.problems if problem.verdict == WARNING}
+    others = [item.result for item in problems if item.verdict == WARNING and item.kind not in SHOWN_AS_TROUBLE]
+    lines = [*warnings.values(), *_first([text for text in others if text not in warnings], "'weave doctor'")]
+    return _blocks_text(_blocks(status, (entry.lines for entry in parts), networks or {}, lines))
 
-    At a terminal, the command lists the problems itself, and requests the blocks without them.
-    """
-    blocks: list[Block] = [[("Version", f"{status.config.version} (version check update disabled)")]]
-    blocks.append([("Service", "alarms"), *(("Alarm", line) for line in alarms(status))])
-    warnings = (problem.text for problem in status.problems if problem.verdict == WARNING)
-    blocks.append([("Service", "warnings"), *(("Warning", line) for line in warnings)])
-    blocks.append(_router(status))
-    if status.ipam is not None:
-        blocks.append(
-            [
-                ("Service", "ipam"),
-                ("Status", status.ipam.state),
-                ("Range", status.ipam.universe),
-                ("DefaultSubnet", status.ipam.default_subnet),
-            ]
-        )
-    if status.config.dns:
-        blocks.append(list(_dns(status)))
-    blocks += (entry.lines for entry in parts)
-    if status.services:
-        blocks.append(list(_services(status)))
-    if status.policy is not None:
-        blocks.append(list(_policies(status.policy)))
-    failures = (f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel)
-    blocks.append([("Service", "kernel"), *(("Trouble", line) for line in failures)])
-    if not has_problems:
-        blocks = [[pair for pair in block if pair[0] not in PROBLEM_LABELS] for block in blocks]
-    return "\n".join(_block_text(block) for block in blocks if any(label != "Service" for label, _ in block))
+
+def terminal_text(status: Status, parts: Iterable[Entry], networks: Networks) -> str:
+    """Return the blocks for a terminal: without problems, which the command lists first, or an unused IP range."""
+    hidden = (*PROBLEM_LABELS, *(("Range", "DefaultSubnet") if networks and DOCKER_NETWORK not in networks else ()))
+    blocks = _blocks(status, (entry.terminal_lines or entry.lines for entry in parts), networks, ())
+    return _blocks_text([pair for pair in block if pair[0] not in hidden] for block in blocks)
 
 
 def targets_text(status: Status) -> str:
@@ -119,6 +112,43 @@ def ipam_text(status: Status) -> str:
     ]
     notes += [*status.ipam.foreign_addresses, *(item.text for item in status.ipam.problems), *status.ipam.warnings]
     return lines_of([*lines, *([""] if lines and notes else []), *notes])
+
+
+def _blocks(status: Status, parts: Iterable[Block], networks: Networks, warnings: Iterable[str]) -> list[Block]:
+    blocks: list[Block] = [[("Version", f"{status.config.version} (version check update disabled)")]]
+    blocks.append([("Service", "alarms"), *(("Alarm", line) for line in alarms(status))])
+    blocks.append([("Service", "warnings"), *(("Warning", line) for line in warnings)])
+    blocks.append(_router(status))
+    named = [f"{name} ({', '.join(subnets)})" for name, subnets in networks.items() if name != DOCKER_NETWORK]
+    blocks.append([("Service", "networks"), *(("Network", line) for line in _first(named, "the web UI"))])
+    if status.ipam is not None:
+        blocks.append(
+            [
+                ("Service", "ipam"),
+                ("Status", status.ipam.state),
+                ("Range", status.ipam.universe),
+                ("DefaultSubnet", status.ipam.default_subnet),
+            ]
+        )
+    if status.config.dns:
+        blocks.append(list(_dns(status)))
+    blocks += parts
+    if status.services:
+        blocks.append(list(_services(status)))
+    if status.policy is not None:
+        blocks.append(list(_policies(status.policy)))
+    failures = (f"{item.what}: {item.why}{f'; {item.hint}' if item.hint else ''}" for item in status.kernel)
+    blocks.append([("Service", "kernel"), *(("Trouble", line) for line in failures)])
+    return blocks
+
+
+def _first(lines: list[str], full_list: str) -> list[str]:
+    more = len(lines) - LISTED_MAX
+    return lines if more <= 0 else [*lines[:LISTED_MAX], f"and {more} more; see {full_list}"]
+
+
+def _blocks_text(blocks: Iterable[Block]) -> str:
+    return "\n".join(_block_text(block) for block in blocks if any(label != "Service" for label, _ in block))
 
 
 def _owner_line(owner: OwnerStatus, index: int, part: PartStatus, range_label: str, *, is_us: bool) -> str:

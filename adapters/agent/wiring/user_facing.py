@@ -15,6 +15,7 @@ from adapters.agent.http.address_routes import AddressRoutes
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
 from adapters.agent.http.dns_routes import NameRoutes
+from adapters.agent.http.health_routes import HealthRoutes
 from adapters.agent.http.history_routes import HistoryRoutes
 from adapters.agent.http.ip_routes import IpRoutes
 from adapters.agent.http.peer_routes import PeerRoutes
@@ -105,6 +106,7 @@ def user_facing_parts(
     history = HistoryRoutes(settings, replica, status)
     served = [
         StatusRoutes(status, kernel),
+        HealthRoutes(status),
         history,
         PeerRoutes(requests),
         AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),

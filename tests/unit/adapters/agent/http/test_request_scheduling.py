@@ -67,3 +67,17 @@ def test_full_queue_refuses_work_until_a_job_has_finished() -> None:
     interval_s = sys.getswitchinterval()
     asyncio.run(test())
     assert sys.getswitchinterval() == interval_s, "the interval is short only during background work"
+
+
+def test_value_is_reused_until_it_expires() -> None:
+    now_s = [0.0]
+
+    async def read_clock() -> float:
+        return now_s[0]
+
+    async def scenario() -> None:
+        shared = Shared(read_clock, lambda: now_s[0], reuse_s=1.0)
+        for now_s[0], expected in ((5.0, 5.0), (5.9, 5.0), (6.0, 6.0)):
+            assert await shared.get() == expected
+
+    asyncio.run(scenario())

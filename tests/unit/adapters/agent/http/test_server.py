@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import stat
 from pathlib import Path
@@ -78,7 +79,13 @@ def test_wildcard_listener_accepts_any_host_header_only_for_metrics_and_readyz(t
         await backend.all_have_started()
         for host in ("192.0.2.7", socket.gethostname(), f"weave.example.org:{port}"):
             assert await status("/status", host) == 200, host
-        for path, expected in (("/status", 403), ("/report", 403), ("/metrics", 200), ("/readyz", 200)):
+        for path, expected in (
+            ("/status", 403),
+            ("/report", 403),
+            ("/healthz", 403),
+            ("/metrics", 200),
+            ("/readyz", 200),
+        ):
             assert await status(path, "astray.example.com") == expected, path
 
     with_server(tmp_path, (f"{option}=0.0.0.0:{port}", "--http-names=other,Weave.example.org"), scenario)
@@ -94,3 +101,31 @@ def test_report_has_docker_driver_names_only_if_the_plugin_is_enabled(tmp_path: 
     with_server(tmp_path, ("--plugin=false",), scenario)
     with_server(tmp_path, ("--plugin=true",), scenario)
     assert outputs == ["none", "weave weavemesh"]
+
+
+def test_head_returns_no_body_even_for_large_and_endless_responses(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("adapters.agent.http.listener.LARGE_SIZE", 500)
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        port = sock.getsockname()[1]
+
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        for path in ("/report", "/picture/live", "/", "/hosts"):
+            writer.write(f"HEAD {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+            assert (await reader.readuntil(b"\r\n\r\n")).startswith(b"HTTP/1.1 200 OK"), path
+        writer.close()
+
+    with_server(tmp_path, (f"--http-addr=127.0.0.1:{port}",), scenario)
+
+
+def test_hint_for_a_root_only_route_keeps_the_query(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as sock:
+        address = f"127.0.0.1:{sock.getsockname()[1]}"
+
+    async def scenario(_backend: FakeBackend, _get: Get) -> None:
+        async with aiohttp.request("GET", f"http://{address}/why?a=b&c=d") as response:
+            assert (await response.text()).endswith(" -X GET 'http://weave/why?a=b&c=d'\n")
+
+    with_server(tmp_path, (f"--http-addr={address}",), scenario)

@@ -286,3 +286,11 @@ def test_control_characters_in_peer_nicknames_are_replaced_in_status_output() ->
         assert all(line.isprintable() for line in text.splitlines())
         assert not any(line.startswith("02:00:00:00:00:77") for line in text.splitlines())
     assert "evil?]0;owned??02:00:00:00:00:77(made up)" in status_text.peers_text(status)
+
+
+def test_networks_precede_the_ip_range_which_a_terminal_omits_while_unused() -> None:
+    named = {"shop_default": ("10.57.68.0/22",)}
+    piped = status_text.status_text(snapshot(), (), named)
+    assert piped.index("Network: shop_default (10.57.68.0/22)") < piped.index("Range: ")
+    assert "Range: " not in status_text.terminal_text(snapshot(), (), named)
+    assert "Range: " in status_text.terminal_text(snapshot(), (), {**named, "weave": ("10.32.0.0/12",)})
