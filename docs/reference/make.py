@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from unittest import mock
 
+import yaml
+
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 SIM = (
@@ -106,6 +108,32 @@ def metrics() -> str:
     return reference_page()
 
 
+def http() -> str:
+    """Return `http.md`, an overview of `openapi.yaml`. Routes with the same summary share a row."""
+    spec = yaml.safe_load((HERE / "openapi.yaml").read_text())
+    rows: dict[str, list[str]] = {}
+    for path, item in spec["paths"].items():
+        rows.setdefault(f"{item['get']['summary']} | {', '.join(item['get'].get('tags', ()))}", []).append(f"`{path}`")
+    lines = [
+        f"# {spec['info']['title']}",
+        "",
+        spec["info"]["description"],
+        "| Route | Returns | Tag |",
+        "|---|---|---|",
+    ]
+    lines += (f"| {', '.join(paths)} | {cells} |" for cells, paths in rows.items())
+    health = spec["paths"]["/healthz"]["get"]
+    lines += ["", "## `/healthz`", "", health["description"].rstrip()]
+    for title, entries in (
+        ("Parameter", {parameter["name"]: parameter for parameter in health["parameters"]}),
+        ("Status", health["responses"]),
+        ("Field", spec["components"]["schemas"]["Health"]["properties"]),
+    ):
+        lines += ["", f"| {title} | Meaning |", "|---|---|"]
+        lines += (f"| `{name}` | {entry['description']} |" for name, entry in entries.items())
+    return "\n".join(lines) + "\n"
+
+
 def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
     from adapters.command.help import description_of, synopsis_of
@@ -170,4 +198,5 @@ if __name__ == "__main__":
     (HERE / "facts.md").write_text(facts())
     (HERE / "cli.md").write_text(cli())
     (HERE / "metrics.md").write_text(metrics())
+    (HERE / "http.md").write_text(http())
     (HERE / "weave.1").write_text(man())

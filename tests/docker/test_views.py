@@ -9,13 +9,16 @@ import json
 import os
 import re
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
+from core.version import VERSION
 from tests.docs.machines import HOSTS, Machines, Shell
 from tests.support import browser as browsers
 from tests.support.browser import Browser
 from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.http_api import validated
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains
 
@@ -27,13 +30,19 @@ NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 
 def start(shell: Shell, service: str, options: str = "") -> None:
     labels = f"-l com.docker.compose.project=blog -l com.docker.compose.service={service} -l token=s3cret"
-    shell.run(f"docker run -d --net=weave --name blog-{service}-1 {labels} {options} alpine sleep 9999")
+    shell.run(f"docker run -d --net=weave --expose 80 --name blog-{service}-1 {labels} {options} alpine sleep 9999")
 
 
 def problems(shell: Shell) -> dict[str, str]:
     """Return the kinds and subjects of the agent's warnings, as the doctor reports them."""
     findings = json.loads(shell.run("weave doctor --json || :"))
     return {item["kind"]: item["subject"] for item in findings if item["kind"] and item["verdict"] == "look"}
+
+
+def get(shell: Shell, target: str) -> tuple[int, Any]:
+    """Return the status and the body of a JSON response, which must match the OpenAPI file."""
+    text, status = shell.run(f"curl -sw ' %{{http_code}}\\n' '127.0.0.1:6784{target}'").rsplit(None, 1)
+    return int(status), validated(target, int(status), "application/json", text)
 
 
 @pytest.fixture(scope="module")
@@ -70,6 +79,17 @@ def test_metrics_count_the_problems_by_kind_and_none_is_an_alarm(host1: Shell) -
     metrics = host1.run("curl -s 127.0.0.1:6782/metrics")
     assert sorted(re.findall(r'^weave_problems{.*kind="(.*)",level="warning"} 1$', metrics, re.M)) == sorted(KINDS)
     assert "\nweave_alarms 0\n" in metrics
+    assert f'\nweave_build_info{{version="{VERSION}"}} 1\n' in metrics
+
+
+def test_project_is_healthy_while_each_service_has_a_ready_replica(host1: Shell) -> None:
+    assert [get(host1, path)[0] for path in ("/hosts", "/projects", "/healthz", "/healthz?project=blog")] == [200] * 4
+    host1.run("docker pause blog-api-1")
+    try:
+        eventually(lambda: get(host1, "/healthz?project=blog")[0] == 503)
+    finally:
+        host1.run("docker unpause blog-api-1")
+    eventually(lambda: get(host1, "/healthz?project=blog")[0] == 200)
 
 
 @pytest.mark.parametrize("user", ["", NOBODY], ids=["root", "unprivileged"])
@@ -141,3 +161,6 @@ def test_web_ui_shows_the_problems_and_its_badge_leads_to_the_advice(machines: M
         page.evaluate("location.hash = '#list=containers&find=api'")
         states = re.findall(r"blog host\d (\w+)", text_of("table", "Containers: 3"))
         assert sorted(states) == ["ready", "unhealthy", "unreachable"]
+        assert text_of("table", "Containers: 3").count("80/tcp") == 3
+        page.evaluate("location.hash = '#list=networks'")
+        assert "weave 10.32.0.0/12 3 blog-" in text_of("table", "Networks: 1")

@@ -23,6 +23,12 @@ def make(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
 
 
 def test_the_reference_is_up_to_date(make: ModuleType) -> None:
-    pages = {"facts.md": make.facts, "cli.md": make.cli, "metrics.md": make.metrics, "weave.1": make.man}
+    pages = {
+        "facts.md": make.facts,
+        "cli.md": make.cli,
+        "metrics.md": make.metrics,
+        "http.md": make.http,
+        "weave.1": make.man,
+    }
     for name, generate in pages.items():
         assert (REFERENCE / name).read_text() == generate(), "run: python docs/reference/make.py"

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.part import Audience, Route
+from tests.support.http_api import SPEC
 from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 
 
@@ -26,5 +27,15 @@ def test_every_route_that_changes_something_requires_root(routes: list[Route]) -
 
 
 def test_no_route_is_served_by_two_components(routes: list[Route]) -> None:
-    names = [route[:2] for route in routes]
+    names = [(*route[:2], route.audience is Audience.PUBLIC) for route in routes]
     assert [name for name in names if names.count(name) > 1] == []
+
+
+def test_every_unprivileged_route_is_in_the_openapi_file_or_known_to_be_internal(routes: list[Route]) -> None:
+    internal = {
+        "/alarms", "/dns-address-attached", "/dns-ready", "/hosts/public", "/ipam/idle", "/lookup/{name}", "/notices",
+        "/peers", "/policies", "/policies/drops", "/policies/why", "/ps", "/services", "/services/{name}",
+        "/status-blocks", "/troubles", "/version", "/waiting", "/workloads",
+    }  # fmt: skip
+    served = {route.path for route in routes if route.audience not in (Audience.ROOT, Audience.BROWSERS)}
+    assert served - internal == set(SPEC["paths"])
