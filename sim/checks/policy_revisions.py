@@ -40,10 +40,14 @@ class PolicyRevisionChecks:
         for key, record in dict(sorted(saved, key=lambda item: item[1].revision)).items():
             documents = {}
             for host, replica in replicas:
-                revisions = [it.revision for _, other, it in replica.facts.all(PolicyRecord) if other == key]
+                held = [it for _, other, it in replica.facts.all(PolicyRecord) if other == key]
                 known = replica.policy.registry.known.get((key, ""))
                 documents[host.name] = "" if known is None else known.record.document
-                if max(revisions, default=0) < record.revision and (record.document or known):
+                if not any(self._covers(it, record) for it in held) and (record.document or known):
                     yield f"I29: {host.name} has lost revision {record.revision} of {key}"
             if len(set(documents.values())) > 1:
                 yield f"I29: the hosts disagree about {key}: {documents}"
+
+    def _covers(self, held: PolicyRecord, saved: PolicyRecord) -> bool:
+        """Return whether a revision is at least as new. A restored host counts on from the revision of its backup."""
+        return held.revision >= saved.revision or (bool(self._simulation.forks) and held.at_ms > saved.at_ms)
