@@ -18,7 +18,6 @@ from core.events import (
     KernelDumped,
     OpsDone,
     PolicyDropsExplain,
-    PolicyExplain,
     PolicyRemove,
     PolicySet,
     RemotePodsListed,
@@ -32,7 +31,6 @@ from core.kernel.reconciler import Reconciler
 from core.policy.compiler import Tables
 from core.policy.containers import Containers, set_remote_pods
 from core.policy.drops import drops_text
-from core.policy.explain import AmbiguousTarget, explain
 from core.policy.external_egress import outside_rules
 from core.policy.forwarding import may_forward, requests_forwarding
 from core.policy.model import Policy
@@ -45,7 +43,7 @@ REPORT_MS = 2_000
 """The delay before this host reports which policies it enforces. Policies often change together, and every report is
 gossiped to all hosts."""
 
-PolicyCommand = PolicySet | PolicyRemove | PolicyExplain | PolicyDropsExplain
+PolicyCommand = PolicySet | PolicyRemove | PolicyDropsExplain
 
 
 class Enforcement(Component):
@@ -172,12 +170,6 @@ class Enforcement(Component):
                 self.registry.perform(request, command)
             case PolicyDropsExplain(drops):
                 self._context.answer(request, drops_text(self._context, self.tables, drops))
-            case PolicyExplain():
-                try:
-                    tables = None if self._containers is None else self.tables
-                    self._context.answer(request, explain(self._context, self.registry, tables, command))
-                except AmbiguousTarget as error:
-                    self._context.refuse(request, str(error))
 
     def describe(self) -> PolicyStatus | None:
         """Return the status for people and scripts; None if there is no policy. O(policies and containers here)."""

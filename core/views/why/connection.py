@@ -1,17 +1,42 @@
-"""Answers `weave why web db:5432`."""
+"""Answers `weave why web db:5432` from what this host knows. It sends no packets.
+
+This module finds the source, and the containers that the target's name means to it. `core.views.why.obstacles` checks
+the path to each, and `core.policy.explain` the policies. The first word of the response is the verdict.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
+from core.containers.description import READY
 from core.containers.relay_settings import Relays
 from core.context import Context
+from core.defaults import DOCKER_NETWORK
+from core.dns.queriers import Querier, RelayClient
+from core.dns.resolution import Resolution, Rule
+from core.dns.served_names import ServedNames
 from core.dns.zone import Zone
 from core.events import PolicyExplain
+from core.ipam.peer_names import PeerLabels
+from core.policy.bypass import network_text, network_towards, remedy
 from core.policy.enforcement import Enforcement
-from core.types import Instant, RequestId
+from core.policy.explain import AmbiguousTarget, parse_port, policy_verdict
+from core.types import Address, Cidr, Instant, PeerName, RequestId, address_of, address_text, is_v4
+from core.views.container_findings import listed, split_volumes
+from core.views.containers import container_state, host_states
 from core.views.status import Status
+from core.views.why.known_containers import KnownContainer, known_containers
+from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
+
+RULE_TEXTS = {
+    Rule.PRIVATE: "as a link, or on one of Docker's own networks",
+    Rule.GROUP: "within the source's DNS group",
+    Rule.PROJECT: "within the source's Compose project",
+    Rule.NETWORK: "on the source's networks",
+    Rule.LOCAL_CONTAINER: "to the container with that name on the source's host",
+    Rule.DOMAIN: "in the weave domain",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,5 +50,199 @@ class ConnectionExplainer:
     describe: Callable[[Instant], Status]
 
     def perform(self, request: RequestId, command: PolicyExplain) -> None:
-        """Respond with the explanation."""
-        self.policy.perform(request, command)
+        """Respond with the explanation. O(all facts)."""
+        try:
+            lines = _Connection(self, command).lines()
+        except AmbiguousTarget as error:
+            self.context.refuse(request, _printable(str(error)))
+        else:
+            self.context.answer(request, "\n  ".join(map(_printable, lines)) + "\n")
+
+
+class _Connection:
+    """One request. Every method may raise `AmbiguousTarget`."""
+
+    def __init__(self, replica: ConnectionExplainer, command: PolicyExplain) -> None:
+        self._port = parse_port(command.port)
+        self._replica, self._command, self._context = replica, command, replica.context
+        self._status = replica.describe(self._context.at)
+        self._hosts, self._labels = host_states(self._status, self._context.facts), PeerLabels(self._context)
+        self._containers = known_containers(self._context)
+        # An address means its owner, not a sidecar, and preferably a local one.
+        owners = (it for it in reversed(self._containers) if it.record is None or it.record.holders)
+        self._owners = {cidr.address: it for it in owners for cidr in it.interfaces}
+        self._sources = self._find_sources(command.source)
+        self._source = self._sources[0]
+
+    def lines(self) -> list[str]:
+        """Return the verdict, both ends, and the details."""
+        source, name = self._source, self._command.target
+        address = _address(name)
+        resolution = self._resolve(name) if address is None else None
+        targets = self._at([address]) if address is not None else self._find_targets(name, resolution)
+        ends = [f"from {self._title(source)}", f"to {listed(map(self._title, targets)) or name}"]
+        if len(self._sources) > 1:
+            ends.append(f"the source also matches {listed(map(self._title, self._sources[1:]))}")
+        if resolution is not None and resolution.members:
+            ends.append(f"{name} resolves {RULE_TEXTS[resolution.rule]}")
+        # Without our DNS server, a name only identifies the target.
+        resolution = resolution if source.peer and self._context.config.dns else None
+        paths = [Path(source, target, name, resolution, self._hosts, self._labels) for target in targets]
+        if obstacle := first_obstacle(paths) if paths else self._without_container(name, resolution):
+            return [f"{obstacle.verdict}: {self._command.source} to {name}", *ends, obstacle.cause, obstacle.remedy]
+        is_allowed, (headline, *details) = min(map(self._verdict, paths), key=lambda verdict: verdict[0])
+        return [headline, *ends, *details, *(self._conclusion(paths) if is_allowed else ())]
+
+    def _find_sources(self, text: str) -> Sequence[KnownContainer]:
+        """Return the source. Of a service, it is a ready replica, which the others follow."""
+        if (address := _address(text)) is not None:
+            return [self._owners[address]] if address in self._owners else self._at([address])
+        matches = [it for it in self._containers if it.is_called(text)] or self._matches(text)
+        if not matches:
+            raise _not_found(text, "")
+        is_local_name = matches[0].peer == self._context.me and matches[0].name == text
+        if is_local_name:
+            return matches
+        matches.sort(key=lambda it: container_state(it.record, self._hosts.get(it.peer)) != READY or not it.interfaces)
+        return self._one_service(text, matches)
+
+    def _find_targets(self, name: str, resolution: Resolution | None) -> Sequence[KnownContainer]:
+        """Return the containers that a name resolves to, or else those that the user probably means."""
+        source, matches = self._source, self._matches(name)
+        resolved = self._at([Address(int.from_bytes(it.address)) for it in resolution.members] if resolution else [])
+        if any(it.peer for it in resolved):
+            return resolved
+        if found := [replace(it, interfaces={}) for it in matches if source.shared_bridge(it)] or resolved:
+            return found
+        if resolution is not None and resolution.rule is Rule.PRIVATE:
+            return []
+        group = source.record.group if source.record else ""
+        own = [it for it in matches if it.project and it.project == source.project]
+        own = own or [it for it in matches if group and it.record and it.record.group == group]
+        called = [it for it in matches if it.is_called(name)]
+        near = [it for it in matches if it.shares_network(source)]
+        found = own or (called and self._one_service(name, called)) or near or matches
+        # If a replica is running, the stopped ones are not why the name fails.
+        return [it for it in found if it.interfaces or it.bridges] or found
+
+    def _matches(self, text: str) -> list[KnownContainer]:
+        return [it for it in self._containers if it.answers_to(text, self._context.config.domain)]
+
+    def _one_service(self, text: str, matches: list[KnownContainer]) -> list[KnownContainer]:
+        if len({(it.project, it.service or it.name) for it in matches}) > 1:
+            candidates = listed(map(self._title, matches))
+            raise AmbiguousTarget(f"{text} is ambiguous, it matches {candidates}: use one of these names or addresses")
+        return matches
+
+    def _at(self, addresses: Sequence[Address]) -> list[KnownContainer]:
+        """Return the containers with some addresses. Each keeps only those among its interfaces."""
+        found: dict[tuple[str, str], KnownContainer] = {}
+        for address in addresses:
+            external = {Cidr(address, 32 if is_v4(address) else 128): ""}
+            owner = self._owners.get(address, KnownContainer(PeerName(""), address_text(address), interfaces=external))
+            container = found.setdefault((owner.peer, owner.name), replace(owner, interfaces={}))
+            container.interfaces |= {cidr: name for cidr, name in owner.interfaces.items() if cidr.address == address}
+        return list(found.values())
+
+    def _resolve(self, name: str) -> Resolution:
+        source = self._source
+        neighbours = (
+            self._client(it) for it in self._containers if it.peer == source.peer and it.name.lower() == name.lower()
+        )
+        # A sidecar sends its queries to its owner's relay.
+        owner = next((self._owners.get(cidr.address, source) for cidr in source.interfaces), source)
+        served = ServedNames(self._context.config, self._replica.zone.served, neighbours)
+        resolution = served.resolve(name, Querier(self._client(owner)))
+        return resolution if source.interfaces else Resolution(Rule.NOT_ON_NETWORKS)
+
+    def _client(self, container: KnownContainer) -> RelayClient:
+        """Return a container as its DNS server sees it. Only its own host knows its private names."""
+        endpoints = container.endpoints
+        if settings := next(filter(None, map(self._replica.relays.settings_of, endpoints)), None):
+            return RelayClient.of(settings)
+        named = tuple(network for network in container.networks if network not in ("", DOCKER_NETWORK))
+        name, cidrs = container.name.lower() if endpoints else "", tuple(map(str, container.interfaces))
+        return RelayClient(cidrs, name, container.project, {}, named, DOCKER_NETWORK not in container.networks)
+
+    def _without_container(self, name: str, resolution: Resolution | None) -> Obstacle:
+        source = self._source
+        if resolution is not None and resolution.rule is Rule.PRIVATE:
+            cause = f"{name} is a stopped container that is linked to {source.name}, or shares a local network with it"
+            return Obstacle(cause, f"on {self._labels.of(source.peer)}, find it with 'docker ps -a', and start it")
+        if any(service.name == name for service in self._status.services):
+            return Obstacle(f"the service {name} does not resolve for {source.name}", "see 'weave service ls'")
+        if not source.project:
+            raise _not_found(name, "")
+        project = [it for it in self._containers if it.project == source.project]
+        hint = f". If it is a service of {source.project}, run 'weave compose-up' on its host"
+        if detached := listed(self._title(it) for it in project if not it.interfaces):
+            hint += f". It may also be an alias of a container that is stopped or not on the network: {detached}"
+        raise _not_found(name, hint)
+
+    def _verdict(self, path: Path) -> tuple[bool, list[str]]:
+        """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
+        source, target, policy = path.source, path.target, self._replica.policy
+        network = path.bridge or (source.record and network_towards(source.record, path.addresses()[1]))
+        if network:
+            route = f"{source.name} sends it through {network_text(network)}, where policies do not apply"
+            advice = [remedy([source.record])] if source.record and policy.is_active else []
+            return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", route, *advice]
+        if not policy.is_active:
+            return True, ["allowed: there is no network policy"]
+        return policy_verdict(
+            self._context, policy.registry, policy.tables, (*path.addresses(), self._port), target.record
+        )
+
+    def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
+        """Yield what can still be wrong with an allowed connection."""
+        source, name = self._source, self._command.target
+        targets = [path.target for path in paths if path.target.peer]
+        yield from self._name_notes(paths[0])
+        if source.project and (
+            others := listed(it.project for it in targets if it.project not in ("", source.project))
+        ):
+            yield f"the target belongs to the Compose project {others}, not to {source.project}"
+        services = {f"{it.project}/{it.service}" for it in targets}
+        for problem in split_volumes(self._context.facts, {it.peer for it in targets}):
+            yield from (problem.result, problem.advice) if problem.subject in services else ()
+        if note := next(filter(None, map(readiness_note, paths)), ""):
+            yield f"the network is fine, but {note}"
+        elif targets:
+            is_ipv6 = paths[0].target.interfaces and not is_v4(paths[0].addresses()[1])
+            listen = f"{'[::]' if is_ipv6 else '0.0.0.0'}:{self._port.number}"
+            yield f"the network is fine; if connections fail, check that {name} listens on {listen}, not on localhost"
+
+    def _name_notes(self, path: Path) -> Iterator[str]:
+        """Yield the reasons why the source may not get the target's address from DNS."""
+        source, host = path.source, self._labels.of(path.source.peer)
+        if path.resolution is None or path.bridge:
+            return
+        if not path.resolution.members and path.target.name == path.name and "/" not in path.name:
+            yield f"the name {path.name} does not resolve for {source.name}; use the address, or 'weave dns-add'"
+        if source.peer != self._context.me:
+            if source.bridges:
+                yield f"names on the source's bridges take precedence, and only {host} knows them"
+        elif source.endpoints and not any(map(self._replica.relays.settings_of, source.endpoints)):
+            yield f"{source.name} has no DNS relay: unless it uses our DNS server, it resolves only names on {host}"
+
+    def _title(self, container: KnownContainer) -> str:
+        if not container.peer:
+            return f"{container.name} (not a container on the network)"
+        addresses = " ".join(address_text(cidr.address) for cidr in container.interfaces)
+        return f"{container.name} on {self._labels.of(container.peer)}" + (f" ({addresses})" if addresses else "")
+
+
+def _address(text: str) -> Address | None:
+    try:
+        return address_of(text.removeprefix("[").removesuffix("]"))
+    except ValueError:
+        return None
+
+
+def _not_found(text: str, hint: str) -> AmbiguousTarget:
+    return AmbiguousTarget(f"no container named {text[:64]!r} is on the network; see 'weave ls'{hint}")
+
+
+def _printable(text: str) -> str:
+    """Replace control characters, which names from other hosts may contain."""
+    return "".join(char if char.isprintable() else "?" for char in text)

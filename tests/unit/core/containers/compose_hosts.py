@@ -68,15 +68,15 @@ class ComposeContainer:
             if endpoint.is_ours:
                 self.host.happens(ContainerGone(endpoint.holder))
         endpoints = tuple(replace(item, holder="", cidr="", netns="") for item in self.description.endpoints)
-        self.change(state=STOPPED, endpoints=endpoints, **fields)
+        self.change(state=STOPPED, endpoints=endpoints, bridges=(), **fields)
 
 
 class ComposeHosts:
     """The hosts `vps` and `home`."""
 
-    def __init__(self, *, has_data_path: bool = True, **settings: Any) -> None:
-        self.vps = ConnectedHost(peer=ME, nickname="vps", **settings)
-        self.home = ConnectedHost(peer=HIGH, nickname="home", **settings)
+    def __init__(self, *, has_data_path: bool = True) -> None:
+        self.vps = ConnectedHost(peer=ME, nickname="vps")
+        self.home = ConnectedHost(peer=HIGH, nickname="home")
         self._prefixes, self._numbers = dict(FLAT), itertools.count(2)
         # Only a link with a session waits for a transport, and no probe is answered here.
         session = "" if has_data_path else "s"
@@ -103,7 +103,8 @@ class ComposeHosts:
         is_member = any(item.is_ours for item in endpoints)
         description = Description(f"{number:02x}" * 32, name, READY, is_member, tuple(endpoints), project, service)
         container = ComposeContainer(host, description, addresses)
-        container.change(**{"namespace": project or "default", **fields})
+        bridges = tuple(item.network for item in endpoints if not item.is_ours)
+        container.change(**{"bridges": bridges, "namespace": project or "default", **fields})
         return container
 
     def wait(self, seconds: int = 2) -> None:

@@ -14,11 +14,13 @@ from tests.unit.core.policy.policy_host import OTHER, WEB_FROM_API, PolicyHost
 def test_policy_explain_reports_the_verdict_and_the_deciding_rule():
     host = PolicyHost()
     explain = lambda source, target, port="80": host.run_command(PolicyExplain(source, target, port))  # noqa: E731  # short
-    host.attach_with_labels("c2", "app=web")
+    address = host.attach_with_labels("c2", "app=web").partition("/")[0]
     host.learn_remote("far", "10.32.0.77", "app=api")
     host.apply_policies(WEB_FROM_API)
-    assert explain("far", "c2").splitlines() == [
+    assert explain("far", "c2").splitlines()[:-1] == [
         "allowed: default/far to default/c2 on 80/tcp",
+        "  from default/far on 02:00:00:00:00:01 (10.32.0.77)",
+        f"  to default/c2 on me ({address})",
         "  egress of default/far: not restricted by any policy",
         "  ingress of default/c2: default/web-from-api allows it, ingress rule 1",
         "    since 1970-01-01 00:00:00 UTC, by anna",
@@ -48,7 +50,7 @@ def host_with(**networks_by_name: tuple[str, ...]) -> PolicyHost:
 def test_without_a_policy_only_containers_that_exist_are_allowed() -> None:
     host = host_with(web=("",), db=("",))
     for target in ("db", "192.0.2.1"):
-        assert host.run_command(PolicyExplain("web", target, "80")) == "allowed: there is no network policy\n"
+        assert host.run_command(PolicyExplain("web", target, "80")).startswith("allowed: there is no network policy\n")
     for source, target in (("nosuch", "db"), ("web", "nosuch")):
         assert "no container named 'nosuch'" in host.run_command(PolicyExplain(source, target, "80"))
 
@@ -63,7 +65,6 @@ def test_sidecar_is_on_the_networks_of_the_container_whose_namespace_it_shares()
 def test_containers_that_share_no_network_are_unreachable() -> None:
     host = host_with(proxy=("front",), api=("front", "back"), db=("back",))
     assert host.run_command(PolicyExplain("api", "db", "5432")).startswith("allowed")
-    assert host.run_command(PolicyExplain("proxy", "db", "5432")).splitlines()[:2] == [
-        "unreachable: proxy to db",
-        "  they share no network: proxy is on front, and db is on back",
-    ]
+    text = host.run_command(PolicyExplain("proxy", "db", "5432"))
+    assert text.startswith("unreachable: proxy to db\n")
+    assert "they share no network: proxy is on front, and db is on back" in text

@@ -1,0 +1,108 @@
+"""Lists the containers of all hosts for `weave why`: attached, stopped, or only on Docker's own networks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from core.attach.subnet_isolation import cidrs_of
+from core.containers.index import all_containers, local_containers
+from core.containers.names import network_label
+from core.context import Context
+from core.defaults import DOCKER_NETWORK, ENDPOINT
+from core.facts.keys import read_attachment_key, read_workload_key
+from core.facts.removed_peers import removed_peers
+from core.facts.types import AttachmentRecord, ContainerRecord, NameRecord, WorkloadRecord
+from core.policy.workloads import title_of
+from core.types import Cidr, PeerName, cidr_of
+
+
+@dataclass(slots=True)
+class KnownContainer:
+    """What the facts say about one container."""
+
+    peer: PeerName
+    """Empty for an address that no container has."""
+    name: str
+    project: str = ""
+    service: str = ""
+    record: ContainerRecord | None = None
+    """None unless Docker runs it on our networks."""
+    interfaces: dict[Cidr, str] = field(default_factory=dict)
+    """Its addresses on the overlay, each with the name of its network."""
+    bridges: tuple[str, ...] = ()
+    """Its user-defined bridge networks."""
+    identities: list[str] = field(default_factory=list)
+    """Its IDs and its names as a workload."""
+    dns_names: list[str] = field(default_factory=list)
+    """Registered or reserved, and absolute."""
+
+    @property
+    def networks(self) -> list[str]:
+        """Its networks on the overlay, sorted."""
+        return sorted(set(self.interfaces.values()))
+
+    @property
+    def endpoints(self) -> list[str]:
+        """Its identities on the networks of the Docker plugin."""
+        return [holder for holder in self.record.holders if holder.startswith(ENDPOINT)] if self.record else []
+
+    def is_called(self, text: str) -> bool:
+        """Return whether a word is its own name or ID."""
+        return text == self.name or text in self.identities
+
+    def answers_to(self, text: str, domain: str) -> bool:
+        """Return whether a word means it for any client."""
+        name = f"{text.lower().rstrip('.')}.".removesuffix(domain) or domain
+        names = (f"{self.service}.", *self.dns_names) if self.service else self.dns_names
+        return self.is_called(text) or any(own.lower().startswith(name) for own in names)
+
+    def shares_network(self, other: KnownContainer) -> bool:
+        """Return whether it is on a network of the other, or reserves its name on a named one while it is stopped."""
+        suffixes = tuple(f".{network_label(network)}." for network in other.networks)
+        return any(it in other.networks for it in self.networks) or any(it.endswith(suffixes) for it in self.dns_names)
+
+    def shared_bridge(self, other: KnownContainer) -> str:
+        """Return a bridge that both containers are on; empty if there is none."""
+        return next((name for name in self.bridges if name in other.bridges and self.peer == other.peer), "")
+
+
+def known_containers(context: Context) -> Sequence[KnownContainer]:
+    """Return the containers of the hosts that were not removed, local ones first. O(containers and names)."""
+    facts = context.facts
+    containers: list[KnownContainer] = []
+    by_holder: dict[tuple[PeerName, str], KnownContainer] = {}
+    for peer, ident, record in all_containers(facts):
+        containers.append(_described(peer, ident, record))
+        by_holder.update(((peer, holder), containers[-1]) for holder in (ident, *record.holders))
+    by_name = {(item.peer, item.name): item for item in containers}
+    for peer, local in local_containers(facts):
+        if (item := by_name.get((peer, local.name))) is None:
+            containers.append(item := KnownContainer(peer, local.name, local.project, local.service))
+        item.bridges = local.bridges
+    for peer, key, attachment in facts.all(AttachmentRecord):
+        holder, network = read_attachment_key(key)[0], attachment.network or DOCKER_NETWORK
+        if (peer, holder) not in by_holder:
+            containers.append(by_holder.setdefault((peer, holder), KnownContainer(peer, holder, identities=[holder])))
+        by_holder[peer, holder].interfaces |= dict.fromkeys(cidrs_of(attachment), network)
+    for peer, key, workload in facts.all(WorkloadRecord):
+        if item := by_holder.get((peer, read_workload_key(key))):
+            item.identities += (workload.name, title_of(workload))
+            item.name = item.name if item.record else title_of(workload)
+    for peer, _, name in facts.all(NameRecord):
+        if item := by_holder.get((peer, name.container)):
+            item.dns_names.append(name.name)
+    removed = removed_peers(context)
+    return sorted((item for item in containers if item.peer not in removed), key=lambda item: item.peer != context.me)
+
+
+def _described(peer: PeerName, ident: str, record: ContainerRecord) -> KnownContainer:
+    container = KnownContainer(peer, record.name, record.project, record.service, record)
+    container.identities += (ident, *record.holders)
+    container.dns_names += record.reserved
+    # A sidecar has the addresses of the container whose network namespace it shares. Any peer may have written them.
+    for network, _, text in (entry.rpartition(" ") for entry in record.networks if not record.holders):
+        with contextlib.suppress(ValueError):
+            container.interfaces[cidr_of(text)] = network
+    return container

@@ -1,0 +1,190 @@
+"""Finds what keeps one container from reaching another, apart from network policies, and names the remedy.
+
+The advice never connects a container to another project because that project happens to have a service of the name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from shlex import quote
+from typing import NamedTuple
+
+from core.containers.description import PAUSED, READY, STOPPED
+from core.dns.resolution import Resolution
+from core.ipam.peer_names import PeerLabels
+from core.kernel.plan import EXPOSED
+from core.policy.bypass import network_text
+from core.policy.explain import AmbiguousTarget
+from core.types import Address, PeerName, is_v4
+from core.views.containers import COMPLETED, NOT_ADMITTED, RESTARTING, REVOKED, UNREACHABLE, container_state
+from core.views.why.known_containers import KnownContainer
+
+NOT_RUNNING = {
+    STOPPED: ("is stopped", "see 'docker logs {name}', and run 'docker start {name}'"),
+    COMPLETED: ("has exited: it is a job that has completed", "see 'docker logs {name}' if it should keep running"),
+    RESTARTING: ("is in a crash loop: Docker keeps restarting it", "see 'docker logs {name}'"),
+    PAUSED: ("is paused", "run 'docker unpause {name}'"),
+}
+"""The states in which a container accepts no connections, each with its remedy."""
+
+
+class Obstacle(NamedTuple):
+    """Why a connection fails."""
+
+    cause: str
+    remedy: str
+    verdict: str = "unreachable"
+
+
+@dataclass(frozen=True, slots=True)
+class Path:
+    """A source and one container that it tries to reach."""
+
+    source: KnownContainer
+    target: KnownContainer
+    name: str
+    """The target as the user gave it."""
+    resolution: Resolution | None
+    """None if DNS is not involved."""
+    host_states: Mapping[PeerName, str]
+    labels: PeerLabels
+
+    @property
+    def bridge(self) -> str:
+        """The local network that the connection uses instead of the overlay; empty for none."""
+        return "" if self.target.interfaces else self.source.shared_bridge(self.target)
+
+    @property
+    def is_unresolved(self) -> bool:
+        """Whether the name is a service or an alias of the target, but not for this source."""
+        is_missing = self.resolution is not None and not self.resolution.members
+        return is_missing and not self.bridge and not self.target.is_called(self.name)
+
+    @property
+    def is_between_containers(self) -> bool:
+        """Whether networks and subnets isolate the two ends. A host routes between them."""
+        return not self.bridge and all(end.peer and not end.is_called(EXPOSED[0]) for end in (self.source, self.target))
+
+    def addresses(self) -> tuple[Address, Address]:
+        """Return the source and the destination address, in one subnet if possible. Raises: AmbiguousTarget."""
+        pairs = [
+            (ours, theirs.address)
+            for ours in self.source.interfaces
+            for theirs in self.target.interfaces
+            if is_v4(ours.address) == is_v4(theirs.address)
+        ]
+        if not pairs:
+            raise AmbiguousTarget(f"{self.source.name} and {self.name} have no addresses of the same family")
+        own, destination = min(pairs, key=lambda pair: pair[1] not in pair[0].subnet)
+        return own.address, destination
+
+    def state_of(self, end: KnownContainer) -> str:
+        """Return the state of one end, as `weave ls` shows it."""
+        return container_state(end.record, self.host_states.get(end.peer)) if end.peer else READY
+
+
+def first_obstacle(paths: Sequence[Path]) -> Obstacle | None:
+    """Return the earliest obstacle on any of the paths. Raises: AmbiguousTarget."""
+    checks = (_source_host, _other_project, _target_state, _source_state, _network, _subnet, _name)
+    return next(filter(None, (check(path) for check in checks for path in paths)), None)
+
+
+def readiness_note(path: Path) -> str:
+    """Describe a target that is running, but not ready; empty if it is ready."""
+    name, state, host = path.target.name, path.state_of(path.target), path.labels.of(path.target.peer)
+    return "" if state == READY else f"{name} is {state}; on {host}, see 'docker logs {quote(name)}'"
+
+
+def _source_host(path: Path) -> Obstacle | None:
+    return _state(path, path.source) if path.state_of(path.source) == UNREACHABLE else None
+
+
+def _other_project(path: Path) -> Obstacle | None:
+    source, target = path.source, path.target
+    if not (path.is_unresolved and source.project and target.project) or source.project == target.project:
+        return None
+    # A service on a shared network is meant for other projects, so its own state is the cause.
+    if path.state_of(target) in (UNREACHABLE, *NOT_RUNNING) and target.shares_network(source):
+        return None
+    return Obstacle(
+        f"{path.name} does not resolve for the Compose project {source.project}, which has no such service on the "
+        f"network; {target.name} belongs to the project {target.project}",
+        f"start {path.name} in {source.project} with 'weave compose-up'; or, if these are one application, give it one "
+        "project name: set the same 'name:' in its Compose file on all hosts. Keep the name that has the data",
+    )
+
+
+def _target_state(path: Path) -> Obstacle | None:
+    return _state(path, path.target)
+
+
+def _source_state(path: Path) -> Obstacle | None:
+    # A client often crashes because the connection fails, so the cause lies further on.
+    is_between_crashes = path.state_of(path.source) == RESTARTING and path.source.interfaces
+    return None if is_between_crashes else _state(path, path.source)
+
+
+def _state(path: Path, end: KnownContainer) -> Obstacle | None:
+    state, host = path.state_of(end), path.labels.of(end.peer)
+    if state == UNREACHABLE:
+        cause = f"{host}, the host of {end.name}, is unreachable from this host"
+        if path.host_states.get(end.peer) in (REVOKED, NOT_ADMITTED):
+            return Obstacle(f"{cause}: it is {path.host_states[end.peer]}", "see 'weave doctor'")
+        return Obstacle(cause, f"check that {host} is up; if it is, run 'weave doctor' there and on this host")
+    if state in NOT_RUNNING:
+        cause, remedy = NOT_RUNNING[state]
+        return Obstacle(f"{end.name} {cause}", f"on {host}, {remedy.format(name=quote(end.name))}")
+    return None if end.interfaces or path.bridge else _off_overlay(end, host)
+
+
+def _off_overlay(end: KnownContainer, host: str) -> Obstacle:
+    cause = f"{end.name} is not on a network that spans hosts"
+    remedy = f"on {host}, run 'weave why {quote(end.name)}'"
+    if end.bridges:
+        cause += f": {', '.join(end.bridges)} is a local bridge on {host}"
+    if end.project:
+        remedy = (
+            f"on {host}, run 'weave compose-up' in the directory of {end.project}, or see 'weave why {quote(end.name)}'"
+        )
+    return Obstacle(cause, remedy)
+
+
+def _network(path: Path) -> Obstacle | None:
+    source, target = path.source, path.target
+    if not path.is_between_containers or any(network in source.networks for network in target.networks):
+        return None
+    ours, theirs = (", ".join(end.networks) for end in (source, target))
+    cause = f"they share no network: {source.name} is on {ours}, and {target.name} is on {theirs}"
+    for end, other in ((source, target), (target, source)):
+        if bridge := next((name for name in end.bridges if name in (*other.bridges, *other.networks)), ""):
+            cause += f"; {bridge} is a local bridge on {path.labels.of(end.peer)}"
+            return Obstacle(cause, "run 'weave compose-up' in the project's directory on both hosts")
+    if source.project:
+        remedy = "add a common network to both in the Compose file, and run 'weave compose-up' on their hosts"
+    elif source.record and source.record.holders and not (target.project and path.is_unresolved):
+        command = f"docker network connect {quote(target.networks[0])} {quote(source.name)}"
+        remedy = f"on {path.labels.of(source.peer)}, run '{command}'"
+    else:
+        remedy = f"if {target.name} is the intended target, put both on a common network"
+    return Obstacle(cause, remedy)
+
+
+def _subnet(path: Path) -> Obstacle | None:
+    source, target = path.source, path.target
+    if not path.is_between_containers or any(path.addresses()[1] in cidr.subnet for cidr in source.interfaces):
+        return None
+    remedy = "attach both to one subnet; if they should be in one already, see 'weave doctor'"
+    if source.record and source.record.default_route:
+        route = f"{source.name} sends it through {network_text(source.record.default_route)}"
+        return Obstacle(f"the target is in another subnet, so {route}", remedy, "not on the overlay")
+    return Obstacle(f"{target.name} is in another subnet, and subnets are isolated from each other", remedy)
+
+
+def _name(path: Path) -> Obstacle | None:
+    if not path.is_unresolved:
+        return None
+    return Obstacle(
+        f"{path.name} does not resolve for {path.source.name}: it belongs to another network or DNS group",
+        f"use the address of {path.target.name}, or another of its names from 'weave status dns'",
+    )
