@@ -9,6 +9,7 @@ from core.containers.index import all_containers, state_of
 from core.containers.shared_labels import DISABLED, SHARED, WHY_NOT_SHARED
 from core.facts.types import ContainerRecord
 from core.types import PeerName
+from core.views.containers import CONNECTED, RESTARTING, UNREACHABLE, container_state
 from core.views.why.evidence import Evidence, Step
 
 
@@ -29,10 +30,17 @@ def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
         state = state_of(record)
         effect = "" if state == READY else ", so shared DNS names and services omit it while another container is ready"
         text = f"is {state}{effect}"
-        if peer != evidence.me and not evidence.past.reachable(peer):
+        if record.is_crash_looping:
+            text = f"is {RESTARTING}: it exits soon after each start"
+        if shown_state(evidence, peer, record) == UNREACHABLE:
             text = f"is unreachable, like its host; it was last {state}"
         yield Step(f"Docker's container {record.name} {text}", record.at_ms, is_main=True)
         yield Step(_listing(evidence, peer, record), depth=1, is_main=record.sharing != DISABLED)
+
+
+def shown_state(evidence: Evidence, peer: PeerName, record: ContainerRecord | None) -> str:
+    """Return the state of a container in the words of `weave ls`."""
+    return container_state(record, CONNECTED if peer == evidence.me or evidence.past.reachable(peer) else None)
 
 
 def _listing(evidence: Evidence, peer: PeerName, record: ContainerRecord) -> str:

@@ -1,4 +1,4 @@
-"""Finds the address, name, peer, container or service that `weave why` is asked about, and explains its state.
+"""Finds the address, name, peer, container, service, project or network that `weave why` is asked about.
 
 `adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` returns what to load from the
 history, and `explain` returns the explanation. Both are pure. An argument can match several subjects, such as a
@@ -38,6 +38,7 @@ from core.views.why.docker_containers import docker_identities, docker_steps
 from core.views.why.evidence import NO_LINKS, Evidence, Links, Step
 from core.views.why.history import HistoryFact
 from core.views.why.peers import peer_steps
+from core.views.why.projects import project_and_network_names, project_parts
 from core.views.why.services import service_steps, services
 
 QUESTION_SIZE_MAX = 300
@@ -61,7 +62,7 @@ class Explanation:
     subject: str
     """The argument."""
     kind: str
-    """`address`, `peer`, `service`, `container` or `name`; several are joined by `+`; `unknown` for none."""
+    """`address`, `peer`, `service`, `container`, `name`, `project` or `network`, joined by `+`; or `unknown`."""
     headline: str
     """The present state."""
     steps: tuple[Step, ...]
@@ -118,11 +119,16 @@ def explain(
     parts += [("peer", *peer_steps(evidence, peer)) for peer in meaning.peers]
     if meaning.service:
         parts.append(("service", *service_steps(evidence, meaning.service)))
-    parts += [("container", *_container_steps(evidence, container)) for container in meaning.containers]
+    parts += [
+        ("container", *_container_steps(evidence, holders)) for holders in _by_container(evidence, meaning.containers)
+    ]
     parts += [("name", *name_steps(evidence, name)) for name in meaning.names]
+    # Scripts read the kind, so a project or a stopped container with the same name does not change it.
+    kinds = [kind for kind, _, _ in parts]
+    parts += project_parts(evidence, what) if what else ()
     if not parts:
         return _unknown(what, evidence)
-    kind = "+".join(dict.fromkeys(kind for kind, _, _ in parts))
+    kind = "+".join(dict.fromkeys(kinds or (kind for kind, _, _ in parts)))
     steps = list(parts[0][2])
     for _, headline, more in parts[1:]:
         steps += [Step(headline, is_main=True), *(step.one_level_deeper() for step in more)]
@@ -193,13 +199,23 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     return (what,) if any(_ident_in(entry.fact.key) == what for entry in evidence.history()) else ()
 
 
-def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, ...]]:
+def _by_container(evidence: Evidence, holders: tuple[str, ...]) -> list[list[str]]:
+    """Group identities by their container. Docker gives a container one on each network."""
+    owners = {holder: ident for holder, _, ident, _ in docker_identities(evidence)}
+    groups: dict[str, list[str]] = {}
+    for holder in holders:
+        groups.setdefault(owners.get(holder, holder), []).append(holder)
+    return list(groups.values())
+
+
+def _container_steps(evidence: Evidence, holders: list[str]) -> tuple[str, tuple[Step, ...]]:
+    ident = holders[0]
     steps: list[Step] = []
     hosts: OrderedSet[str] = OrderedSet()
     addresses: OrderedSet[Address] = OrderedSet()
     for fact in evidence.live(AttachmentRecord):
         container, ifname = read_attachment_key(fact.key)
-        if container == ident:
+        if container in holders:
             hosts.add(evidence.of(fact.peer))
             shown = " ".join(fact.body.addresses) + (f" to {fact.body.network}" if fact.body.network else "")
             text = f"{evidence.of(fact.peer)} attached it with {ifname} {shown} ({fact.body.why})"
@@ -212,7 +228,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
     steps += docker_steps(evidence, ident)
     hosts.add_all(evidence.of(peer) for holder, peer, _, _ in docker_identities(evidence) if holder == ident)
     for lease in evidence.live(AddressRecord):
-        if read_address_key(lease.key)[0] == ident:
+        if read_address_key(lease.key)[0] in holders:
             hosts.add(evidence.of(lease.peer))
             addresses.add(Address(lease.body.address))
     is_here = bool(hosts)
@@ -253,6 +269,7 @@ def _unknown(what: str, evidence: Evidence) -> Explanation:
         ("container", lambda: tuple(dict.fromkeys(by_id.get(ident, ident) for ident in _idents(evidence)))),
         ("DNS record", lambda: tuple(name.removesuffix(domain) for name in names(evidence))),
         ("service", lambda: services(evidence)),
+        ("project or network", lambda: project_and_network_names(evidence)),
     )
     steps = []
     for kind, every in searched:

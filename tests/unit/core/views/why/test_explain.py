@@ -76,6 +76,7 @@ def test_unknown_name_lists_what_was_searched_and_similar_names(cluster: Cluster
         "no container has that name (1 searched); similar: website",
         "no DNS record has that name (0 searched)",
         "no service has that name (0 searched)",
+        "no project or network has that name (0 searched)",
     ]
 
 
