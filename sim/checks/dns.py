@@ -2,7 +2,8 @@
 
 During a run, periodic checks compare what each server resolves with the records that its host has received. They allow
 a short grace period for the records of a host that has just become unreachable or has just connected. After faults end,
-every registered name must resolve on all connected hosts, and no removed name may resolve anywhere.
+every registered name must resolve on all connected hosts, and no removed name may resolve anywhere. A container on
+a Docker network must then resolve the containers of that network, and no others.
 """
 
 from __future__ import annotations
@@ -11,14 +12,18 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
 from core.dns.answer_types import NameAnswers
+from core.dns.queriers import Querier, RelayClient, packed_address
 from core.dns.reachability_hold import HOLD_DOWN_MS
 from core.dns.records import EXPORTED, IMPORTED, zone_key
+from core.dns.resolution import Rule
+from core.dns.served_names import ServedNames
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, PortRecord, TextRecord
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
 from sim.expected.state import Violation
+from sim.faults.docker_plugin import running
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of
@@ -146,7 +151,33 @@ class NameChecks:
             if extra:
                 name, what = extra[0]
                 problems.append(f"{host.name} resolves {name} to {what}, which no reachable host publishes")
-        return problems
+        return problems or list(_wrong_responses(self._simulation, [host for host, _ in replicas]))
+
+
+def _wrong_responses(simulation: Simulation, hosts: list[Host]) -> Iterator[str]:
+    """Resolve the containers on Docker networks as one container of each host and network does."""
+    containers = [
+        (host, item, RelayClient.of(settings))
+        for host in hosts
+        for item in running(simulation, host).values()
+        if (settings := simulation.docker.relays.get((host.index, item.endpoints[0].holder)))
+    ]
+    names: dict[str, dict[str, list[bytes]]] = {}
+    for _, item, client in containers:
+        addresses = [packed_address(cidr.partition("/")[0]) for cidr in client.cidrs]
+        for name in (item.name, *item.endpoints[0].aliases):
+            names.setdefault(name, {}).setdefault(item.endpoints[0].network, []).extend(addresses)
+    clients = {(host.index, item.endpoints[0].network): (host, client) for host, item, client in containers}
+    for (_, network), (host, client) in clients.items():
+        served, querier = ServedNames(host.config, host.served, ()), Querier(client)
+        for name, by_network in names.items():
+            rule, members, _ = served.resolve(name, querier)
+            is_right = (
+                any(it.address in by_network[network] for it in members) if network in by_network else not members
+            )
+            if not is_right and rule is not Rule.PRIVATE:
+                found = [address_text(Address(int.from_bytes(it.address))) for it in members]
+                yield f"{client.name} on {host.name} and {network} resolves {name} to {found} by the rule {rule.name}"
 
 
 def _orphans(host: Host, replica: Replica) -> Iterator[str]:

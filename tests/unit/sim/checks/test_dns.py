@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from core.dns.reachability_hold import HOLD_DOWN_MS
@@ -9,6 +11,7 @@ from core.replica import Replica
 from sim.actions import AddName, Attach, Pause, RemoveName, RestartDnsServer, Split
 from sim.checks.dns import SLACK_MS
 from sim.expected.state import Violation
+from sim.faults.docker_plugin import StartPluginContainer
 from sim.world.host import Host
 from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork
 
@@ -101,3 +104,20 @@ def test_remote_addresses_listed_before_local_ones_are_a_violation() -> None:
     object.__setattr__(shared_name, "hosts", tuple(reversed(shared_name.hosts)))
     with pytest.raises(Violation, match="with remote addresses before local ones"):
         snapshot(network)
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [({"networks": ()}, "resolves db to []"), ({"is_only_on_named": False}, "resolves other to ['10.")],
+)
+def test_container_must_resolve_exactly_the_names_of_its_network(change: dict, problem: str) -> None:
+    network = SimulatedNetwork(TWO, universe="10.32.0.0/12", kernels=True)
+    network.wait(5_000)
+    for host, name, joined in ((A, "web", "shop"), (B, "db", "shop"), (B, "other", "")):
+        network.perform(StartPluginContainer(host, name, network=joined))
+    network.wait(10_000)
+    assert network.run.checks.unfinished() == []
+    relays = network.simulation.docker.relays
+    key = next(key for key in relays if key[0] == A)
+    relays[key] = replace(relays[key], **change, cidrs=(*relays[key].cidrs, "10.32.0.200/12"))
+    assert problem in " ".join(network.run.checks.unfinished())
