@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 
 from adapters.command.arguments import Arguments, subcommand
-from adapters.command.common import UsageError, control_socket, request_or_fail
+from adapters.command.common import UsageError, control_socket, request_or_fail, send_request_raw
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.http_message import quoted
@@ -28,14 +28,21 @@ def policy(args: list[str]) -> str:
 
 
 def may_reach(source: str, target: str) -> str:
-    """Return whether a container may reach `CONTAINER:PORT`, and which policies decide that.
+    """Return whether a container may reach `CONTAINER:PORT`, and if not, why.
 
     Raises: UsageError, Failure.
     """
     host, colon, port = target.rpartition(":")
     if not colon or not host or not port[:1].isdigit():
         raise UsageError("weave why: the second container needs a port, such as db:5432")
-    return request_or_fail("GET", f"/policies/why?from={quoted(source)}&to={quoted(host)}&port={quoted(port)}")
+    try:
+        return request_or_fail("GET", f"/policies/why?from={quoted(source)}&to={quoted(host)}&port={quoted(port)}")
+    except Failure as error:
+        from adapters.command.history import why_unattached
+
+        # Only Docker knows a stopped or unattached container that belongs to no Compose project.
+        reasons = (why_unattached(name, send_request_raw) for name in (source, host))
+        raise Failure("\n".join((str(error), *filter(None, reasons)))) from error
 
 
 def _apply(args: list[str]) -> str:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from adapters.command import policy
+from adapters.command import history, policy
 from adapters.command.common import UsageError
 from adapters.command.status import why
+from adapters.shared.command_line import Failure
 from tests.unit.adapters.command.policy_requests import Requests
 
 
@@ -43,3 +45,10 @@ def test_why_with_a_port_queries_the_policy_verdict(requests: Requests) -> None:
     ]
     with pytest.raises(UsageError):
         why(["web", "db"])
+
+
+def test_why_adds_what_docker_knows_about_an_unknown_container(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(policy, "request_or_fail", Mock(side_effect=Failure("unknown")))
+    monkeypatch.setattr(history, "why_unattached", lambda name, _fetch: "db is stopped" if name == "db" else "")
+    with pytest.raises(Failure, match=r"^unknown\ndb is stopped$"):
+        why(["web", "db:5432"])
