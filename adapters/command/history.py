@@ -2,7 +2,7 @@
 
 `weave why` takes an address, a DNS name, a peer or a container. Both commands query the agent, which records state
 changes in a history file. If the agent is not running, they read that file through a subprocess. `weave why` also
-queries Docker, because the agent knows nothing about unattached containers or published ports.
+queries Docker, because the agent knows little about unattached containers, and nothing about published ports.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from adapters.command import docker_queries
 from adapters.command.arguments import Arguments, subcommand
 from adapters.command.common import UsageError
 from adapters.command.ps_lines import ps_lines
-from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
+from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused, RouteNotFound
 from adapters.shared.command_line import AGENT, is_terminal
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
@@ -141,7 +141,19 @@ def _why_format(parsed: Arguments) -> str:
 
 
 def _why(what: str, fetch: Fetch, form: str) -> str:
-    return _query(fetch, f"/why?{urlencode({'what': what, 'format': form})}", ("why", what, *filter(None, [form])))
+    query = urlencode({"what": what, "format": form})
+
+    def fetch_permitted(method: str, path: str) -> str:
+        try:
+            return fetch(method, path)
+        except PermissionDenied as denied:
+            try:
+                return fetch(method, f"/why/public?{query}")
+            except RouteNotFound:
+                # The agent is older than this command.
+                raise denied from None
+
+    return _query(fetch_permitted, f"/why?{query}", ("why", what, *filter(None, [form])))
 
 
 def _query(fetch: Fetch, path: str, args: Sequence[str]) -> str:

@@ -5,6 +5,7 @@ They query the history file on a worker thread, so other requests are not blocke
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 
 from aiohttp import web
@@ -34,10 +35,13 @@ class HistoryRoutes(AgentPart):
         self._settings = settings
         self._replica = replica
         self._worker = BackgroundWork("looking", WAITING_MAX)
+        self._public_turn = asyncio.Lock()
+        """Other users take only one place in the queue, so they cannot keep root out of it."""
 
     def routes(self) -> Iterable[Route]:
-        """Return the routes, both of which require root."""
-        return routes_for(Audience.ROOT, [("GET", "/at", self._at), ("GET", "/why", self._why)])
+        """Return the routes. Those that read the history require root."""
+        yield from routes_for(Audience.ROOT, [("GET", "/at", self._at), ("GET", "/why", self._why)])
+        yield Route("GET", "/why/public", self._why_without_root, Audience.READERS)
 
     async def close(self, *, is_final: bool = False) -> None:
         """Cancel queued queries, without waiting for a running one."""
@@ -48,7 +52,11 @@ class HistoryRoutes(AgentPart):
         config, history, now_ms = self._settings.config, self._settings.data / HISTORY_FILE, now().wall_ms
         return await self.answer(lambda: history_text.at(config, history, now_ms, when, what, argument, form=form))
 
-    async def _why(self, request: web.Request) -> web.Response:
+    async def _why_without_root(self, request: web.Request) -> web.Response:
+        async with self._public_turn:
+            return await self._why(request, is_root=False)
+
+    async def _why(self, request: web.Request, *, is_root: bool = True) -> web.Response:
         what, form = request.query.get("what", ""), request.query.get("format", "")
         links = {} if self._status is None else await self._status.measure_links()
         # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
@@ -56,7 +64,10 @@ class HistoryRoutes(AgentPart):
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
         def query() -> str:
-            explanation = history_text.why(settings.config, history, now_ms, _streams(store), what, links=links)
+            if is_root:
+                explanation = history_text.why(settings.config, history, now_ms, _streams(store), what, links=links)
+            else:
+                explanation = history_text.why_without_root(settings.config, now_ms, _streams(store), what, links)
             return history_text.formatted(explanation, form)
 
         return await self.answer(query)

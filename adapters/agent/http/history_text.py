@@ -123,6 +123,12 @@ def why(
         raise QueryError(str(error)) from None
 
 
+def why_without_root(config: Config, now_ms: int, streams: Iterable[Delta], what: str, links: Links) -> Explanation:
+    """Answer `weave why WHAT` for any local user: without the history, labels and TXT records."""
+    now = Past(config, streams, now_ms, random.Random(0))
+    return explain(what, now, (), "only root may read the history", links=links, is_root=False)
+
+
 def why_text(explanation: Explanation) -> str:
     """Format an explanation as text: each step, its time by the author's clock, and the fact behind it."""
     lines = [explanation.headline]

@@ -78,8 +78,8 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
         )
         steps += [Step(text, record.at_ms, port.cited, is_main=True), *_why_withheld(evidence, port.peer)]
     for txt in texts:
-        text = f"{evidence.of(txt.peer)} registered the TXT record {', '.join(txt.body.texts)!r}"
-        steps += [Step(text, txt.body.at_ms, txt.cited, is_main=True), *_why_withheld(evidence, txt.peer)]
+        text, data = f"{evidence.of(txt.peer)} registered the TXT record", f" {', '.join(txt.body.texts)!r}"
+        steps += [Step(text, txt.body.at_ms, txt.cited, is_main=True, private=data), *_why_withheld(evidence, txt.peer)]
     return headline, (*steps, *_earlier(evidence, name))
 
 

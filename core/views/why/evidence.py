@@ -47,6 +47,8 @@ class Step:
     """The indentation level."""
     is_main: bool = False
     """Whether the short explanation has it: it shows the present state, or its direct cause."""
+    private: str = ""
+    """Follows the text for root only: labels and TXT records, which other users cannot read in the status either."""
 
     def one_level_deeper(self) -> Step:
         """Return the step for use in a longer explanation."""

@@ -104,7 +104,13 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
 
 
 def explain(
-    what: str, past: Past, history: tuple[HistoryFact, ...], history_error: str = "", *, links: Links = NO_LINKS
+    what: str,
+    past: Past,
+    history: tuple[HistoryFact, ...],
+    history_error: str = "",
+    *,
+    links: Links = NO_LINKS,
+    is_root: bool = True,
 ) -> Explanation:
     """Explain a word. O(all facts).
 
@@ -132,6 +138,7 @@ def explain(
     steps = list(parts[0][2])
     for _, headline, more in parts[1:]:
         steps += [Step(headline, is_main=True), *(step.one_level_deeper() for step in more)]
+    steps = [replace(step, text=step.text + (step.private if is_root else ""), private="") for step in steps]
     return _with_container_names(Explanation(what, kind, parts[0][1], tuple(steps)), evidence)
 
 
@@ -224,7 +231,7 @@ def _container_steps(evidence: Evidence, holders: list[str]) -> tuple[str, tuple
     for pod in evidence.live(WorkloadRecord):
         if read_workload_key(pod.key) == ident:
             labels = f", with {', '.join(pod.body.labels)}" if pod.body.labels else ""
-            steps.append(Step(f"{title_of(pod.body)} runs in it{labels}", pod.body.at_ms, pod.cited))
+            steps.append(Step(f"{title_of(pod.body)} runs in it", pod.body.at_ms, pod.cited, private=labels))
     steps += docker_steps(evidence, ident)
     hosts.add_all(evidence.of(peer) for holder, peer, _, _ in docker_identities(evidence) if holder == ident)
     for lease in evidence.live(AddressRecord):

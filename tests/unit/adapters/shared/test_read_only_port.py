@@ -13,6 +13,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from adapters.shared.agent_process import write_options
+from core.events import NameAdd, SetWorkload
 from tests.unit.adapters.command.served_network import Result, Weave, free_port, serving, troubled_host
 
 UNPRIVILEGED = ("setpriv", "--bounding-set=-dac_override", "--inh-caps=-all") if os.geteuid() == 0 else ()
@@ -59,7 +60,17 @@ def test_ls_shows_no_more_of_containers_than_the_web_ui_does(weave: Weave) -> No
     assert without_socket(weave, "ls", at_terminal=True) == weave.at_terminal("ls")
 
 
-@pytest.mark.parametrize("command", ["why web", "at -5m status", "forget host2", "policy rm x", "prime", "dns-args"])
+def test_why_omits_only_labels_and_txt_records(tmp_path: Path) -> None:
+    host = troubled_host()
+    host.command(SetWorkload("web", "shop", "web", "web", ("key=secret",)))
+    host.command(NameAdd("web", "web.weave.local", (), texts=("secret",)))
+    with serving(host, tmp_path) as weave:
+        full, public = weave.piped("why", "web").out, without_socket(weave, "why web").out
+    assert (full.count("secret"), public.count("secret")) == (2, 0)
+    assert public.splitlines()[:2] == full.splitlines()[:2]
+
+
+@pytest.mark.parametrize("command", ["at -5m status", "forget host2", "policy rm x", "prime", "dns-args"])
 def test_other_commands_still_require_root(weave: Weave, command: str) -> None:
     status, _, err = without_socket(weave, command)
     assert (status, err.partition(":")[0]) == (1, "weave must be run as 'root'")
