@@ -183,12 +183,14 @@ class _Connection:
         """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
         source, target, policy = path.source, path.target, self._replica.policy
         network = path.bridge or (source.record and network_towards(source.record, path.addresses()[1]))
+        route = []
         if network:
-            route = f"{source.name} sends it through {network_text(network)}, where policies do not apply"
-            advice = [remedy([source.record])] if source.record and policy.is_active else []
-            return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", route, *advice]
+            route.append(f"{source.name} sends it through {network_text(network)}, where policies do not apply")
         if not policy.is_active:
-            return True, ["allowed: there is no network policy"]
+            return True, ["allowed: there is no network policy", *route]
+        if route:
+            advice = [remedy([source.record])] if source.record else []
+            return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", *route, *advice]
         return policy_verdict(
             self._context, policy.registry, policy.tables, (*path.addresses(), self._port), target.record
         )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -15,7 +14,7 @@ from core.facts.keys import read_attachment_key, read_workload_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord, ContainerRecord, NameRecord, WorkloadRecord
 from core.policy.workloads import title_of
-from core.types import Cidr, PeerName, cidr_of
+from core.types import Cidr, PeerName
 
 
 @dataclass(slots=True)
@@ -40,8 +39,16 @@ class KnownContainer:
 
     @property
     def networks(self) -> list[str]:
-        """Its networks on the overlay, sorted."""
+        """Its networks on the overlay, sorted. All that do not span hosts by name count as `weave`."""
         return sorted(set(self.interfaces.values()))
+
+    @property
+    def docker_networks(self) -> list[str]:
+        """The same under the names that Docker has for them."""
+        if self.record is None or not self.interfaces:
+            return self.networks
+        names = sorted({entry.rpartition(" ")[0] for entry in self.record.networks})
+        return names or ([self.record.network] if self.record.network else self.networks)
 
     @property
     def endpoints(self) -> list[str]:
@@ -93,6 +100,7 @@ def known_containers(context: Context) -> Sequence[KnownContainer]:
     for peer, _, name in facts.all(NameRecord):
         if item := by_holder.get((peer, name.container)):
             item.dns_names.append(name.name)
+    _connect_sidecars(containers)
     removed = removed_peers(context)
     return sorted((item for item in containers if item.peer not in removed), key=lambda item: item.peer != context.me)
 
@@ -101,8 +109,13 @@ def _described(peer: PeerName, ident: str, record: ContainerRecord) -> KnownCont
     container = KnownContainer(peer, record.name, record.project, record.service, record)
     container.identities += (ident, *record.holders)
     container.dns_names += record.reserved
-    # A sidecar has the addresses of the container whose network namespace it shares. Any peer may have written them.
-    for network, _, text in (entry.rpartition(" ") for entry in record.networks if not record.holders):
-        with contextlib.suppress(ValueError):
-            container.interfaces[cidr_of(text)] = network
     return container
+
+
+def _connect_sidecars(containers: Sequence[KnownContainer]) -> None:
+    """Give each sidecar the interfaces of the container whose network namespace it shares."""
+    for sidecar in containers:
+        if sidecar.record and sidecar.record.networks and not sidecar.record.holders:
+            cidr = sidecar.record.networks[0].rpartition(" ")[2]
+            owners = (it for it in containers if it.peer == sidecar.peer and cidr in map(str, it.interfaces))
+            sidecar.interfaces = next(owners, sidecar).interfaces

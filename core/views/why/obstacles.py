@@ -154,7 +154,7 @@ def _network(path: Path) -> Obstacle | None:
     source, target = path.source, path.target
     if not path.is_between_containers or any(network in source.networks for network in target.networks):
         return None
-    ours, theirs = (", ".join(end.networks) for end in (source, target))
+    ours, theirs = (", ".join(end.docker_networks) for end in (source, target))
     cause = f"they share no network: {source.name} is on {ours}, and {target.name} is on {theirs}"
     for end, other in ((source, target), (target, source)):
         if bridge := next((name for name in end.bridges if name in (*other.bridges, *other.networks)), ""):
@@ -163,7 +163,7 @@ def _network(path: Path) -> Obstacle | None:
     if source.project:
         remedy = "add a common network to both in the Compose file, and run 'weave compose-up' on their hosts"
     elif source.record and source.record.holders and not (target.project and path.is_unresolved):
-        command = f"docker network connect {quote(target.networks[0])} {quote(source.name)}"
+        command = f"docker network connect {quote(target.docker_networks[0])} {quote(source.name)}"
         remedy = f"on {path.labels.of(source.peer)}, run '{command}'"
     else:
         remedy = f"if {target.name} is the intended target, put both on a common network"

@@ -19,15 +19,15 @@ def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tup
             yield "container", f"container {_summary(evidence, item)}", ()
     if members := [item for item in containers if item.project == what]:
         yield "project", *_with_members(evidence, f"the Compose project {what}", members)
-    if members := [item for item in containers if what in (*item.networks, *item.bridges)]:
+    if members := [item for item in containers if what in (*item.docker_networks, *item.bridges)]:
         subnets = listed(str(cidr.subnet) for it in members for cidr, name in it.interfaces.items() if name == what)
-        yield "network", *_with_members(evidence, f"the network {what} ({subnets or 'a local bridge'})", members)
+        yield "network", *_with_members(evidence, f"the network {what}" + (subnets and f" ({subnets})"), members)
 
 
 def project_and_network_names(evidence: Evidence) -> tuple[str, ...]:
     """Return the names of all projects and networks that have a container."""
     containers = known_containers(evidence.past.context)
-    return tuple(dict.fromkeys(name for item in containers for name in (item.project, *item.networks) if name))
+    return tuple(dict.fromkeys(name for item in containers for name in (item.project, *item.docker_networks) if name))
 
 
 def _with_members(evidence: Evidence, subject: str, members: Sequence[KnownContainer]) -> tuple[str, tuple[Step, ...]]:
@@ -42,5 +42,5 @@ def _with_members(evidence: Evidence, subject: str, members: Sequence[KnownConta
 def _summary(evidence: Evidence, item: KnownContainer) -> str:
     is_member = item.record or item.interfaces
     state = shown_state(evidence, item.peer, item.record) if is_member else "not on a network that spans hosts"
-    networks = ", ".join((*item.networks, *(f"local bridge {name}" for name in item.bridges)))
+    networks = ", ".join((*item.docker_networks, *(f"local bridge {name}" for name in item.bridges)))
     return f"{item.name} on {evidence.of(item.peer)} is {state}" + (f" ({networks})" if networks else "")

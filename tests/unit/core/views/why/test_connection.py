@@ -168,7 +168,8 @@ def test_notes_name_what_dns_may_do_differently() -> None:
     shop = Shop()
     web, _ = shop.web("weave"), shop.db("weave", "bridge:private")
     shop.vps.attach("unnamed", addresses=("10.32.0.99/24",))
-    assert "the name unnamed does not resolve" in shop.why(target="unnamed")
+    shop.vps.describe("unnamed")
+    assert "name-unnamed does not resolve" in shop.why(target="name-unnamed")
     assert "only home knows them" in shop.why("db", "web")
     assert "no DNS relay" not in shop.why()
     web.change(endpoints=(replace(web.description.endpoints[0], has_relay=False),))
@@ -215,6 +216,14 @@ def test_why_knows_projects_networks_and_stopped_containers() -> None:
     assert shop.vps.why("shop_front").startswith("the network shop_front (10.48.8.0/24) has containers on vps\n")
     assert shop.vps.why("db") == shop.vps.why("shop-db-1") == "container shop-db-1 on home is stopped"
     assert "similar: shop_back" in shop.vps.why("shop_bakc")
+
+
+def test_sidecar_and_network_of_the_older_driver() -> None:
+    shop = Shop()
+    web, _ = shop.web("mine", "shop_front"), shop.db("mine")
+    shop.vps.describe("vpn", network_owner=web.description.id)
+    assert FINE in shop.why("name-vpn")
+    assert shop.vps.why("mine").startswith("the network mine has containers on home, vps")
 
 
 def test_container_on_two_networks_is_explained_once() -> None:
