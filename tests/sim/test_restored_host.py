@@ -8,7 +8,7 @@ import pytest
 
 from core.events import PolicySet
 from core.facts.types import ServiceRecord
-from sim.actions import ApplyPolicy, BackUp, CutPower, Export, Kill, RemovePolicy, RemoveService, RollBack, Start
+from sim.actions import ApplyPolicy, BackUp, Export, Kill, RemovePolicy, RemoveService, RollBack, Start
 from sim.scenario import HostSpec
 from tests.sim.named_networks import SHOP, Network
 from tests.unit.sim.watched import A, B, C
@@ -34,7 +34,7 @@ def test_changes_and_removals_after_the_backup_survive(containers: int, order: t
 
     perform(ApplyPolicy(A, 1, 0), ApplyPolicy(A, 2, 0), Export(A, 1), BackUp(A))
     network.start(A, SHOP, 3)
-    perform(CutPower(C))
+    perform(Kill(C))
     network.simulation.operate(network.world.hosts[A], PolicySet((NAMESPACE,), "operator"))
     perform(RemovePolicy(A, 1), ApplyPolicy(A, 2, 1), ApplyPolicy(A, 3, 0), RemoveService(A, 1), Export(A, 2))
     before = definitions(network, B)
@@ -43,8 +43,11 @@ def test_changes_and_removals_after_the_backup_survive(containers: int, order: t
     assert all(network.perform(RollBack(A), Start(C), Start(A), Kill(B), Kill(C)))
     network.start(A, SHOP, containers)
     assert definitions(network, A) != before
-    perform(*map(Start, order))
-    assert bool(network.world.hosts[A].replica.marks.get("replica.reborn")) == (not containers)
+    perform(Start(order[0]))
+    network.wait(15_000)
+    server = network.world.hosts[A].replica
+    assert bool(server.facts.adopted(server.config.peer)) == (not containers)
+    perform(Start(order[1]))
     assert [definitions(network, host) for host in (A, B, C)] == [before] * 3
     perform(Kill(B), Start(B), RemovePolicy(A, 3))
     network.settle()
