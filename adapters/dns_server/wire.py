@@ -52,13 +52,13 @@ SOA_TIMES_S = (3_600, 600, 86_400)
 def name_bytes(name: str) -> bytes:
     """Encode an absolute name without compression, preserving its case."""
     labels = name.rstrip(".").split(".") if name != "." else []
-    return b"".join(bytes((len(label),)) + label.encode("ascii") for label in labels) + b"\0"
+    return "".join([chr(len(label)) + label for label in labels]).encode("ascii") + b"\0"
 
 
 @lru_cache(NAMES_CACHED)
 def name_text(name: bytes) -> str:
     """Decode a well-formed name in lower case for `core.dns.resolution`."""
-    return joined_labels(label[1:].decode(errors="replace") for label in labels_of(name) or ())
+    return joined_labels([label[1:].decode("utf-8", "replace") for label in labels_of(name) or ()])
 
 
 def reverse_name(address: bytes) -> bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from core.containers.description import RelaySettings
@@ -109,8 +109,11 @@ def query_name(text: str) -> str:
     return joined_labels(text.lower().rstrip(".").split("."))
 
 
-def joined_labels(labels: Iterable[str]) -> str:
+def joined_labels(labels: Sequence[str]) -> str:
     """Do the same for labels in lower case, which may contain any character."""
+    name = ".".join(labels) + "."
+    if name.count(".") == len(labels) and NETWORK_KEY_PREFIX not in name:
+        return name
     return "".join(f"{label.translate(_ESCAPES)}." for label in labels)
 
 
