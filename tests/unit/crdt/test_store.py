@@ -128,3 +128,19 @@ def test_stream_of_a_restored_writer_reports_every_fact_that_differs() -> None:
     outcome = reader.join(restored.delta_for(A, 0))
     assert [fact.key for fact in outcome.changed] == ["reverted", "one", "two", "three"]
     assert outcome.removed == ("lost",)
+
+
+def test_late_delta_does_not_take_a_stream_back() -> None:
+    writer, reader = Store(), Store()
+    first = writer.write(A, [put("one")])
+    writer.write(A, [delete("one")])
+    reader.join(writer.delta_for(A, 0))
+    assert reader.join(first) == Stale(A)
+    assert reader == writer
+
+
+def test_dropped_stream_leaves_no_trace_in_the_digest() -> None:
+    store = Store()
+    store.write(A, [put("one")])
+    store.drop(A)
+    assert store.digest.root == Store().digest.root
