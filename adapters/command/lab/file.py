@@ -6,6 +6,7 @@ A file lists the hosts, the links between them, and their containers:
     name = "line"                 # prefix of everything the lab creates
     launch = ["--no-dns"]         # `weave launch` options for every host
     names = true                  # register containers in DNS: a1 becomes a1.weave.local
+    docker = true                 # give each host its own Docker daemon
 
     [[host]]
     name = "A"
@@ -29,7 +30,9 @@ from __future__ import annotations
 
 import re
 import tomllib
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from itertools import combinations
 from pathlib import Path
 
 from adapters.command.input_files import FileError, read_text
@@ -37,6 +40,7 @@ from core.formats.parse_errors import parse_error_text
 
 # An interface name has 15 bytes, and a link's end is called `to-<host>`.
 HOST_PATTERN = re.compile(r"[A-Za-z0-9]{1,12}")
+HOST_NAME = "1 to 12 letters and digits"
 # Host names contain no hyphens, so that `wnlab-<lab>-<host>.<container>` can be parsed unambiguously.
 LAB_PATTERN = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,22}[A-Za-z0-9])?")
 LAB_NAME = "letters, digits and inner hyphens, at most 24"
@@ -119,6 +123,8 @@ class LabFile:
     """In the file's order."""
     names: bool = False
     """Containers find each other by name, and each host is exposed."""
+    docker: bool = False
+    """Each host runs its own Docker daemon."""
 
     def host(self, name: str) -> Host:
         """Return the host with this name. Raises: LabError, which lists the existing hosts."""
@@ -140,6 +146,17 @@ def load(path: Path) -> tuple[LabFile, str]:
         raise LabError(f"{path}: {error}") from error
 
 
+def fully_linked(hosts: Sequence[str]) -> tuple[LabFile, str]:
+    """Return a lab named `default` with a link between every two hosts, and its text. Raises: LabError."""
+    text = '[lab]\nname = "default"\n'
+    for host in hosts:
+        if not HOST_PATTERN.fullmatch(host):
+            raise LabError(f"{host!r} is not a valid host name; it must be {HOST_NAME}")
+        text += f'[[host]]\nname = "{host}"\n'
+    text += "".join(f'[[link]]\na = "{a}"\nb = "{b}"\n' for a, b in combinations(hosts, 2))
+    return parse(text), text
+
+
 def renamed(lab: LabFile, name: str) -> LabFile:
     """Return a lab under another name. Raises: LabError."""
     return replace(lab, name=_text({"name": name}, "--lab", "name", LAB_PATTERN, LAB_NAME))
@@ -158,7 +175,7 @@ def parse(text: str) -> LabFile:
     head = document.get("lab", {})
     if not isinstance(head, dict):
         raise LabError("[lab] must be a table")
-    _check_keys(head, "[lab]", ("name", "launch", "names"))
+    _check_keys(head, "[lab]", ("name", "launch", "names", "docker"))
     name = _text(head, "[lab]", "name", LAB_PATTERN, LAB_NAME)
     common = _launch(head, "[lab]") or ()
     links = tuple(_link(row, f"[[link]] {n}") for n, row in enumerate(_rows(document, "link", LINKS_MAX), start=1))
@@ -168,7 +185,7 @@ def parse(text: str) -> LabFile:
         _container(row, f"[[container]] {n}")
         for n, row in enumerate(_rows(document, "container", CONTAINERS_MAX), start=1)
     )
-    lab = LabFile(name, hosts, links, containers, _flag(head, "[lab]", "names"))
+    lab = LabFile(name, hosts, links, containers, _flag(head, "[lab]", "names"), _flag(head, "[lab]", "docker"))
     _check(lab)
     return lab
 
@@ -205,7 +222,7 @@ def _check_unique(names: list[str], what: str) -> None:
 
 def _host(row: dict[str, object], where: str, common: tuple[str, ...], links: tuple[Link, ...]) -> Host:
     _check_keys(row, where, ("name", "launch", "peers", "setup"))
-    name = _text(row, where, "name", HOST_PATTERN, "1 to 12 letters and digits")
+    name = _text(row, where, "name", HOST_PATTERN, HOST_NAME)
     own = _launch(row, where)
     peers = _strings(row, where, "peers")
     if "peers" not in row:

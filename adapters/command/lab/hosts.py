@@ -1,8 +1,8 @@
 """Runs a lab: hosts are network namespaces with their own agents, connected by veth pairs.
 
-`weave lab`, the demo, the benchmarks and the kernel tests all use `Lab`. Its only state is the lab file; runtime state
-is read from the kernel each time. The lifecycle is `up`, any number of `cut`, `heal`, `run` and `launch` calls, and
-`down`. As a context manager, it always calls `down`.
+`weave lab`, the demo, the benchmarks and the kernel tests all use `Lab`. Its only state is the lab file and the marks
+of cut and powered-off hosts; the rest is read from the kernel each time. The lifecycle is `up`, any number of faults,
+`run` and `launch` calls, and `down`. As a context manager, it always calls `down`.
 
 Each link gets a /30 from 198.18.0.0/15, the benchmarking range of RFC 2544. There are no other routes, so unlinked
 hosts can reach each other only through the overlay.
@@ -16,11 +16,12 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 
-from adapters.command.lab import kernel
+from adapters.command.lab import docker, kernel
 from adapters.command.lab.file import Container, Host, LabError, LabFile, Link
 from adapters.command.lab.kernel import Namespace
 from core.defaults import DNS_DOMAIN, DNS_SERVER
@@ -32,6 +33,8 @@ LAUNCH_TIMEOUT_S = 60.0
 ATTACH_TIMEOUT_S = 60.0
 SETUP_TIMEOUT_S = 60.0
 COPY_NAME = "lab.toml"
+CUT, OFF = "cut", "off"
+"""Files in a host's directory that mark it as cut off or as powered off."""
 RESOLVER_NAME = "resolv.conf"
 DOMAIN = DNS_DOMAIN.removesuffix(".")
 # The bind mount is private to the command, so the machine's own file is unchanged.
@@ -65,23 +68,22 @@ class Lab:
 
     # -- up and down -------------------------------------------------------------------------------------------------
 
-    def up(self) -> None:
+    def up(self, project: Path | None = None, *, is_forced: bool = False) -> None:
         """Create the hosts, links and containers, start the agents, and attach the containers.
 
+        Hosts with Docker get a copy of `project`, and can write to this machine's other files only if `is_forced`.
         If any step fails, the lab is removed again. Raises: LabError.
         """
         require_root()
         self._require_fresh()
         try:
+            if self.file.docker:
+                docker.prepare(self.file.name, project, is_forced=is_forced)
             self._make_namespaces()
             self._make_links()
-            self._set_up_hosts()
-            self._launch_all()
-            if self.file.names:
-                self._serve_names()
-            for container in self.file.containers:
-                if container.attach:
-                    self.attach(container.host, container.name)
+            if self.file.docker:
+                self._start_docker()
+            self._start_hosts(self.file.hosts)
         except BaseException:
             self._report_progress(f"lab {self.file.name}: cleaning up")
             self.down()
@@ -96,7 +98,7 @@ class Lab:
 
     def _require_fresh(self) -> None:
         existing = [namespace for namespace in kernel.namespaces() if namespace.lab == self.file.name]
-        if not existing and not kernel.directory(self.file.name).exists():
+        if not existing and self.file.name not in kernel.labs_with_files():
             return
         hosts = [namespace.host for namespace in existing if namespace.container is None]
         missing = [host.name for host in self.file.hosts if host.name not in hosts]
@@ -123,37 +125,45 @@ class Lab:
             for link in self.file.links
         )
         for host in self.file.hosts:
-            lines = [line for link in self.file.links for line in self._address_lines(link, host.name)]
-            kernel.batch(lines, self.namespace(host.name))
+            self._assign_addresses(host.name)
         for link in self.file.links:
             impairments = [f"{arg} {value}" for arg in ("delay", "rate", "loss") if (value := getattr(link, arg))]
             self._report_progress(f"  link {link.a} – {link.b} {' '.join(impairments)}".rstrip())
-            ends = ((self.namespace(link.a), f"to-{link.b}"), (self.namespace(link.b), f"to-{link.a}"))
-            for warning in kernel.shape(ends, link):
+            for warning in kernel.shape(self._ends(link), link):
                 self._report_progress(f"  WARNING: {warning}")
 
-    def _set_up_hosts(self) -> None:
-        for host in self.file.hosts:
+    def _assign_addresses(self, host: str) -> None:
+        lines = []
+        for other in self._links_of(host):
+            lines += [f"addr add {self.address(host, other)}/{LINK_PREFIX} dev to-{other}", f"link set to-{other} up"]
+        kernel.batch(lines, self.namespace(host))
+
+    def _start_docker(self) -> None:
+        hosts = [self.namespace(host.name) for host in self.file.hosts]
+        for host in hosts:
+            docker.install(host, {other: self.address(other, host.host) for other in self._links_of(host.host)})
+            docker.boot(host)
+        for host in hosts:
+            docker.wait_until_ready(host)
+            self._report_progress(f"  Docker on {host.host} is running")
+
+    def _start_hosts(self, hosts: Sequence[Host], *, resume: bool = False) -> None:
+        """Run the hosts' setup commands, launch their agents, and attach their containers."""
+        for host in hosts:
             for line in host.setup:
                 result = self.run(host.name, "sh", "-c", line, timeout_s=SETUP_TIMEOUT_S)
                 if result.returncode:
                     raise LabError(f"host {host.name}: setup '{line}' failed: {result.stderr.strip()}")
-
-    def _address_lines(self, link: Link, host: str) -> list[str]:
-        if host not in (link.a, link.b):
-            return []
-        device = f"to-{link.b if host == link.a else link.a}"
-        return [
-            f"addr add {self.address(host, device.removeprefix('to-'))}/{LINK_PREFIX} dev {device}",
-            f"link set {device} up",
-        ]
+        starting = {host: self._start(host, resume=resume) for host in hosts if host.launch is not None}
+        for host, process in starting.items():
+            self._finish_launch(host, process)
+        for host in starting if self.file.names else ():
+            self._serve_names(host.name)
+        for container in self.file.containers:
+            if container.attach and self.file.host(container.host) in hosts:
+                self.attach(container.host, container.name)
 
     # -- agents and containers ---------------------------------------------------------------------------------------
-
-    def _launch_all(self) -> None:
-        starting = [(host, self._start(host)) for host in self.file.hosts if host.launch is not None]
-        for host, process in starting:
-            self._finish_launch(host, process)
 
     def launch(self, host: str) -> None:
         """Start a host's agent with its configured options, and wait for it. Raises: LabError with the launch
@@ -169,7 +179,8 @@ class Lab:
         peers = tuple(self.address(peer, host) for peer in spec.peers)
         name = peer_name(self.file.name, host)
         # Lab hosts do not use this machine's Docker daemon, unless the file enables it.
-        own = ("--proxy=false", "--plugin=false", "--docker-api=", "--name", name, "--nickname", host)
+        runtime = () if self.file.docker else ("--proxy=false", "--plugin=false", "--docker-api=")
+        own = (*runtime, "--name", name, "--nickname", host)
         return ("weave", "launch", *own, *(spec.launch or ()), *peers)
 
     def attach(self, host: str, container: str, *addresses: str) -> str:
@@ -185,13 +196,11 @@ class Lab:
         self._report_progress(f"  container {host}.{container} has {result.stdout.strip()}")
         return result.stdout.strip()
 
-    def _serve_names(self) -> None:
-        """Expose each host, and point its containers at its DNS server."""
-        for host in self.file.hosts:
-            if host.launch is not None:
-                self._weave(host.name, "expose")
-                resolver = kernel.directory(self.file.name, host.name) / RESOLVER_NAME
-                resolver.write_text(f"nameserver {DNS_SERVER}\nsearch {DOMAIN}\n")
+    def _serve_names(self, host: str) -> None:
+        """Expose a host, and point its containers at its DNS server."""
+        self._weave(host, "expose")
+        resolver = kernel.directory(self.file.name, host) / RESOLVER_NAME
+        resolver.write_text(f"nameserver {DNS_SERVER}\nsearch {DOMAIN}\n")
 
     def _weave(self, host: str, *args: str) -> str:
         result = self.run(host, "weave", *args, timeout_s=ATTACH_TIMEOUT_S)
@@ -202,13 +211,7 @@ class Lab:
     def add_container(self, host: str, name: str) -> None:
         """Create another container namespace on a host of the running lab. Use `attach` to attach it."""
         self.file.host(host)
-        self.file = LabFile(
-            self.file.name,
-            self.file.hosts,
-            self.file.links,
-            (*self.file.containers, Container(host, name)),
-            self.file.names,
-        )
+        self.file = replace(self.file, containers=(*self.file.containers, Container(host, name)))
         member = self.namespace(host, name)
         kernel.ip("netns", "add", member.name)
         kernel.batch(["link set lo up"], member)
@@ -220,12 +223,13 @@ class Lab:
         names = [f"{container.host}.{container.name}" for container in self.file.containers]
         raise LabError(f"lab {self.file.name} has no container {host}.{name}; it has {', '.join(names) or 'none'}")
 
-    def _start(self, host: Host) -> subprocess.Popen[str]:
+    def _start(self, host: Host, *, resume: bool = False) -> subprocess.Popen[str]:
+        args = ("weave", "launch", "--resume") if resume else self.launch_command(host.name)
         # Output goes to a file, because a daemon that inherited a pipe would block us until it exits.
         log = kernel.directory(self.file.name, host.name) / "launch.log"
         with log.open("w") as sink:
             return subprocess.Popen(
-                self.command(host.name, *self.launch_command(host.name)),
+                self.command(host.name, *args),
                 stdin=subprocess.DEVNULL,
                 stdout=sink,
                 stderr=subprocess.STDOUT,
@@ -244,7 +248,7 @@ class Lab:
             raise LabError(f"weave launch on {host.name} failed:\n{log.read_text().strip()}")
         self._report_progress(f"  agent on {host.name} is running")
 
-    # -- links -------------------------------------------------------------------------------------------------------
+    # -- links and faults --------------------------------------------------------------------------------------------
 
     def cut(self, one: str, other: str) -> None:
         """Take the link between two hosts down. Raises: LabError if there is none."""
@@ -253,6 +257,50 @@ class Lab:
     def heal(self, one: str, other: str) -> None:
         """Bring the link between two hosts up again. Raises: LabError if there is none."""
         set_link(self.file.name, one, other, up=True)
+
+    def set_cut(self, host: str, *, is_cut: bool) -> None:
+        """Drop or restore all traffic of a host, while its interfaces stay up. Raises: LabError."""
+        self._mark(host, CUT, is_set=is_cut)
+
+    def power_off(self, host: str) -> None:
+        """Kill everything on a host without a last packet, and discard its kernel state. Raises: LabError."""
+        self._mark(host, OFF, is_set=True)
+        kernel.power_off(self.namespace(host), (f"to-{other}" for other in self._links_of(host)))
+        runtime = kernel.directory(self.file.name, host) / "run"
+        shutil.rmtree(runtime)
+        runtime.mkdir(mode=0o700)
+
+    def boot(self, host: str) -> None:
+        """Start a host with its saved data and options. A running host loses power first. Raises: LabError."""
+        self.power_off(host)
+        self._mark(host, OFF, is_set=False)
+        self._assign_addresses(host)
+        if self.file.docker:
+            docker.boot(self.namespace(host))
+        # Docker needs the agent's plugin to restart its containers, and does not respond until then.
+        self._start_hosts([self.file.host(host)], resume=True)
+        if self.file.docker:
+            docker.wait_until_ready(self.namespace(host))
+
+    def _mark(self, host: str, mark: str, *, is_set: bool) -> None:
+        """Set or clear a mark. A link is silent while either of its hosts has one."""
+        file = kernel.directory(self.file.name, self.file.host(host).name) / mark
+        if is_set:
+            file.touch()
+        else:
+            file.unlink(missing_ok=True)
+        for link in self._links_of(host).values():
+            is_silent = any(marks(end) for end, _ in self._ends(link))
+            kernel.set_silent(self._ends(link), is_silent=is_silent)
+            if not is_silent:
+                kernel.shape(self._ends(link), link)
+
+    def _links_of(self, host: str) -> dict[str, Link]:
+        """Return a host's links, by the host at the other end."""
+        return {link.b if link.a == host else link.a: link for link in self.file.links if host in (link.a, link.b)}
+
+    def _ends(self, link: Link) -> tuple[tuple[Namespace, str], ...]:
+        return (self.namespace(link.a), f"to-{link.b}"), (self.namespace(link.b), f"to-{link.a}")
 
     def address(self, host: str, towards: str) -> str:
         """Return a host's underlay address on its link to another host. Raises: LabError if there is none."""
@@ -307,6 +355,12 @@ def require_root() -> None:
         raise LabError("a lab creates network namespaces and needs root; try: sudo weave lab …")
 
 
+def require_power(host: Namespace) -> None:
+    """Raise LabError if a host is powered off."""
+    if OFF in marks(host):
+        raise LabError(f"host {host.host} is powered off; start it with 'weave lab boot {host.host}'")
+
+
 def remove(lab: str, say: Callable[[str], None] = _print) -> bool:
     """Remove whatever remains of a lab, and return whether there was anything. Raises: LabError."""
     require_root()
@@ -325,6 +379,11 @@ def set_link(lab: str, one: str, other: str, *, up: bool) -> None:
             raise LabError(f"lab {lab} has no link {one} – {other}; {host} is linked to {', '.join(names) or 'none'}")
     for host, towards in ((one, other), (other, one)):
         kernel.ip("link", "set", f"to-{towards}", "up" if up else "down", namespace=Namespace(lab, host))
+
+
+def marks(host: Namespace) -> list[str]:
+    """Return which of `CUT` and `OFF` apply to a host."""
+    return [mark for mark in (CUT, OFF) if (kernel.directory(host.lab, host.host) / mark).exists()]
 
 
 def link_names(host: Namespace) -> dict[str, bool]:
@@ -351,9 +410,10 @@ def command(namespace: Namespace, args: tuple[str, ...]) -> tuple[str, ...]:
     """Return the argument list that runs a command in a namespace.
 
     This uses nsenter because `ip netns exec` creates a mount namespace per command, and an agent's pinned eBPF maps
-    would disappear with it.
+    would disappear with it. Raises: LabError if the host is not running.
     """
-    enter = ("nsenter", f"--net={namespace.path}", "--")
+    require_power(namespace)
+    enter = docker.enter(namespace) if docker.is_used(namespace.lab) else ("nsenter", f"--net={namespace.path}", "--")
     resolver = kernel.directory(namespace.lab, namespace.host) / RESOLVER_NAME
     if namespace.container is None or not resolver.exists():
         return (*enter, *args)
@@ -363,13 +423,14 @@ def command(namespace: Namespace, args: tuple[str, ...]) -> tuple[str, ...]:
 def environment(namespace: Namespace) -> dict[str, str]:
     """Return an environment in which `weave` is this program and talks to the agent of this host."""
     home = kernel.directory(namespace.lab, namespace.host)
-    return {
+    env = {
         **os.environ,
         "PATH": f"{_program_directory()}:{os.environ.get('PATH', '/usr/sbin:/usr/bin:/sbin:/bin')}",
         "WEAVE_RUNTIME_DIR": str(home / "run"),
         "WEAVE_DATA_DIR": str(home / "data"),
         "WEAVE_LAB": namespace.lab,
     }
+    return docker.environment(env) if docker.is_used(namespace.lab) else env
 
 
 def peer_name(lab: str, host: str) -> str:

@@ -1,12 +1,14 @@
-"""Creates and removes a lab's kernel objects: network namespaces, veth pairs and qdiscs.
+"""Creates and removes a lab's kernel objects: network namespaces, veth pairs, qdiscs and cgroups.
 
 There is no state file. Everything that a lab owns can be found by name, so `remove` works after any crash: namespaces
 are named `wnlab-<lab>-<host>` or `wnlab-<lab>-<host>.<container>`, veth ends are named `to-<host>`, and files are under
-`/run/weavenet-lab/<lab>/`. iproute2 is run in batch mode, so startup takes milliseconds.
+`/run/weavenet-lab/<lab>/`. Hosts with Docker also have `/var/lib/weavenet-lab/<lab>/` and the cgroup `wnlab-<lab>`.
+iproute2 is run in batch mode, so startup takes milliseconds.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import signal
@@ -21,9 +23,11 @@ from adapters.shared.pidfd import pidfd_open, pidfd_send_signal
 
 NETNS_DIRECTORY = Path("/run/netns")
 LABS_DIRECTORY = Path("/run/weavenet-lab")
+DISKS_DIRECTORY = Path("/var/lib/weavenet-lab")
+CGROUPS_DIRECTORY = Path("/sys/fs/cgroup")
 NAME_PREFIX = "wnlab-"
 # A process may fork while it is being killed; each round catches the children of the one before.
-KILL_ROUNDS_MAX = 50
+KILL_ROUNDS_MAX = 1500
 KILL_ROUND_PAUSE_S = 0.02
 # tbf segments packets that exceed its burst size, and veth pairs carry GSO packets of up to 64 KiB.
 BURST_MIN_BYTES = 65_536
@@ -81,10 +85,25 @@ def directory(lab: str, host: str | None = None) -> Path:
     return LABS_DIRECTORY / lab if host is None else LABS_DIRECTORY / lab / host
 
 
+def disk(lab: str) -> Path:
+    """Return where a lab keeps the images, volumes and other files of its hosts with Docker."""
+    return DISKS_DIRECTORY / lab
+
+
+def cgroup(lab: str, host: str | None = None) -> str:
+    """Return the parent cgroup of the containers of a lab, or of one host, relative to the root of a hierarchy."""
+    return NAME_PREFIX + lab + ("" if host is None else f"/host-{host}")
+
+
+def labs_with_files() -> list[str]:
+    """Return the labs that have files. These may outlast the namespaces, as in a reboot."""
+    return [path.name for parent in (LABS_DIRECTORY, DISKS_DIRECTORY) for path in parent.glob("*")]
+
+
 def ip(*args: str, namespace: Namespace | None = None, text: str | None = None) -> str:
     """Run `ip`, with `text` as its batch input. Raises: LabError with the error output."""
     inside = ("-n", namespace.name) if namespace else ()
-    return _run_tool(("ip", *inside, *args), text)
+    return run_tool(("ip", *inside, *args), text)
 
 
 def batch(lines: Iterable[str], namespace: Namespace | None = None) -> None:
@@ -116,6 +135,30 @@ def shape(ends: Iterable[tuple[Namespace, str]], link: Link) -> list[str]:
     return missing
 
 
+def set_silent(ends: Iterable[tuple[Namespace, str]], *, is_silent: bool) -> None:
+    """Make a link drop all packets, or stop that. Either removes its shaping. Raises: LabError.
+
+    A firewall rule would miss the packets that eBPF programs redirect. ARP is off meanwhile, because its failure would
+    be reported to the senders.
+    """
+    for namespace, device in ends:
+        lines = f"qdisc replace dev {device} root blackhole\n" + ("" if is_silent else f"qdisc del dev {device} root\n")
+        run_tool(("tc", "-n", namespace.name, "-batch", "-"), lines)
+        ip("link", "set", device, "arp", "off" if is_silent else "on", namespace=namespace)
+
+
+def power_off(host: Namespace, devices: Iterable[str]) -> None:
+    """Kill a host's processes, and replace its namespaces with empty ones, except for `devices`. Raises: LabError."""
+    members = [member for member in namespaces() if (member.lab, member.host) == (host.lab, host.host)]
+    _kill(members, cgroup(host.lab, host.host))
+    with host.path.open() as old:
+        batch(f"netns {verb} {member.name}" for member in members for verb in ("del", "add"))
+        moves = "".join(f"link set {device} netns {host.name}\n" for device in devices)
+        run_tool(("nsenter", f"--net=/proc/{os.getpid()}/fd/{old.fileno()}", "ip", "-batch", "-"), moves)
+    for member in members:
+        batch(["link set lo up"], member)
+
+
 def burst_bytes(rate: str) -> int:
     """Return the token bucket's depth for a rate such as `100mbit`."""
     match = RATE_PATTERN.fullmatch(rate)
@@ -132,7 +175,7 @@ def processes(members: Iterable[Namespace]) -> list[int]:
 
 
 def remove(lab: str) -> bool:
-    """Remove a lab's processes, namespaces, mounts and files, and return whether there was anything.
+    """Remove a lab's processes, namespaces, cgroups, mounts and files, and return whether there was anything.
 
     Raises: LabError if something cannot be removed, if the caller runs inside the lab, or if the name is invalid. An
     empty name would match the files of all labs.
@@ -141,32 +184,45 @@ def remove(lab: str) -> bool:
         raise LabError(f"{lab!r} is not a valid lab name; 'weave lab status' lists those that are up")
     members = [namespace for namespace in namespaces() if namespace.lab == lab]
     home = directory(lab)
-    if not members and not home.exists():
+    if not members and lab not in labs_with_files():
         return False
-    _kill(members)
+    _kill(members, cgroup(lab))
     for namespace in members:
         ip("netns", "del", namespace.name)
     for mount in sorted(_mounts_below(home), reverse=True):
-        _run_tool(("umount", "--lazy", mount))
+        run_tool(("umount", "--lazy", mount))
     left = _mounts_below(home)
     if left:
         raise LabError(f"lab {lab}: cannot unmount {', '.join(left)}; do it manually, then run 'weave lab down' again")
     shutil.rmtree(home, ignore_errors=True)
+    run_tool(("rm", "-rf", "--", str(disk(lab))))
     return True
 
 
-def _kill(members: list[Namespace]) -> None:
+def _kill(members: list[Namespace], group: str) -> None:
     wanted = _identities(members)
     for _ in range(KILL_ROUNDS_MAX):
         pids = processes(members)
         if os.getpid() in pids:
             raise LabError("this command runs inside the lab that it should remove; leave its shell first")
-        if not pids:
+        # Docker's containers die with their host's init process, but somewhat later.
+        if not pids and _remove_cgroup(group):
             return
         for pid in pids:
             _kill_one(pid, wanted)
         time.sleep(KILL_ROUND_PAUSE_S)
-    raise LabError(f"processes {processes(members)} do not exit; check them with 'ps', then run 'weave lab down'")
+    left = processes(members) or f"in the cgroup {group}"
+    raise LabError(f"processes {left} do not exit; check them with 'ps', then run 'weave lab down'")
+
+
+def _remove_cgroup(group: str) -> bool:
+    """Remove a cgroup from the v2 hierarchy or from all v1 hierarchies; return False if it is still in use."""
+    roots = [*CGROUPS_DIRECTORY.glob(group), *CGROUPS_DIRECTORY.glob(f"*/{group}")]
+    for root in roots:
+        for path, _, _ in os.walk(root, topdown=False):
+            with contextlib.suppress(OSError):
+                os.rmdir(path)
+    return not any(root.exists() for root in roots)
 
 
 def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:
@@ -210,7 +266,8 @@ def _set_qdisc(ends: tuple[tuple[Namespace, str], ...], args: str) -> bool:
     return True
 
 
-def _run_tool(command: tuple[str, ...], text: str | None = None) -> str:
+def run_tool(command: tuple[str, ...], text: str | None = None) -> str:
+    """Run a command with `text` as its input, and return its output. Raises: LabError with the error output."""
     try:
         result = subprocess.run(command, input=text or "", capture_output=True, text=True, check=False)
     except FileNotFoundError as error:

@@ -81,6 +81,42 @@ def test_a_cut_link_carries_nothing_until_it_heals(lab: Lab) -> None:
     assert ping(lab, "A", lab.address("B", "A"))
 
 
+def test_a_cut_host_is_silent_and_gets_its_shaping_back(lab: Lab) -> None:
+    def shaping() -> list[str]:
+        return lab.run("B", "tc", "qdisc", "show", "dev", "to-C").stdout.partition("root")[2].split()
+
+    before = shaping()
+    for host in "BC":
+        assert weave_lab("--lab", NAME, "cut", host).returncode == 0
+    assert link_names(lab.namespace("B")) == {"A": True, "C": True}
+    # ARP would give up, and report an error, after three seconds.
+    lost = lab.run("A", "ping", "-c1", "-W4", lab.address("B", "A"))
+    assert "0 received, 100% packet loss" in lost.stdout
+    assert not lost.stderr
+    assert weave_lab("--lab", NAME, "status").stdout.count("CUT OFF") == 2
+    lab.set_cut("B", is_cut=False)
+    assert ping(lab, "B", lab.address("A", "B"))
+    assert not ping(lab, "B", lab.address("C", "B"))
+    lab.set_cut("C", is_cut=False)
+    assert ping(lab, "B", lab.address("C", "B"))
+    assert shaping() == before
+
+
+def test_a_power_cut_discards_processes_and_kernel_state_but_no_partition(lab: Lab) -> None:
+    kernel.ip("link", "add", "volatile", "type", "bridge", namespace=lab.namespace("A"))
+    sleeper = lab.start("A.a1", "sh", "-c", "echo; exec sleep 600")
+    sleeper.stdout.readline()
+    lab.power_off("A")
+    assert sleeper.wait(10) == -9
+    assert "host A is powered off" in weave_lab("--lab", NAME, "exec", "A", "true").stderr
+    lab.set_cut("A", is_cut=True)
+    lab.boot("A")
+    assert "volatile" not in lab.run("A", "ip", "link").stdout
+    assert not ping(lab, "B", lab.address("A", "B"))
+    lab.set_cut("A", is_cut=False)
+    assert ping(lab, "B", lab.address("A", "B"))
+
+
 def test_cutting_a_nonexistent_link_is_an_error(lab: Lab) -> None:
     with pytest.raises(LabError, match="no link A – C; A is linked to B"):
         set_link(NAME, "A", "C", up=False)

@@ -8,7 +8,7 @@ import pytest
 
 from adapters.command.lab import command as lab_command
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import LabError
+from adapters.command.lab.file import LabError, LabFile
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "../bystander", "a/b", "-x"])
@@ -67,7 +67,7 @@ def test_lab_option_overrides_the_name_in_the_lab_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     lab_names: list[str] = []
-    monkeypatch.setattr("adapters.command.lab.command.Lab.up", lambda self: lab_names.append(self.file.name))
+    monkeypatch.setattr("adapters.command.lab.command.Lab.up", lambda self, *_, **__: lab_names.append(self.file.name))
     monkeypatch.setattr(lab_command, "remove", lab_names.append)
     file = tmp_path / "lab.toml"
     file.write_text('[lab]\nname = "one"\n[[host]]\nname = "A"\n')
@@ -79,3 +79,24 @@ def test_lab_option_overrides_the_name_in_the_lab_file(
     assert lab_names == ["three", "one", "three"]
     assert lab_command.main(["--lab", "a b", "up", str(file)]) == 1
     assert "--lab: name is 'a b'; it must be letters" in capsys.readouterr().err
+
+
+def test_named_hosts_are_all_linked(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    files: list[LabFile] = []
+    monkeypatch.setattr(lab_command.Lab, "up", lambda self, *_, **__: files.append(self.file))
+    assert lab_command.main(["up", "--docker", "a", "b", "c"]) == 0
+    assert [link.a + link.b for link in files[0].links] == ["ab", "ac", "bc"]
+    assert files[0].docker
+    for args, message in ((["a", 'b"'], "not a valid host name"), (["a", "a"], "twice"), (["no.toml"], "lab file")):
+        assert lab_command.main(["up", *args]) == 1
+        assert message in capsys.readouterr().err
+
+
+def test_down_finds_the_data_that_a_reboot_has_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("NETNS_DIRECTORY", "LABS_DIRECTORY", "DISKS_DIRECTORY", "CGROUPS_DIRECTORY"):
+        monkeypatch.setattr(lab_kernel, name, tmp_path / name)
+    monkeypatch.setattr("adapters.command.lab.hosts.require_root", lambda: None)
+    monkeypatch.delenv("WEAVE_LAB", raising=False)
+    (lab_kernel.disk("old") / "A").mkdir(parents=True)
+    assert lab_command.main(["down"]) == 0
+    assert not lab_kernel.disk("old").exists()
