@@ -48,7 +48,8 @@ CONCLUSION = """
 All checks passed in {seconds:.0f} s. Containers on three hosts reach each other by address and by name, without a
 central server. Packets flow while an agent is down. Both sides of a partition keep working, and merge when it heals.
 
-Next:  make play             the same hosts stay running, with the web UI
+Next:  make demo-compose     two Compose projects on three Docker hosts, through a partition and a power cut
+       make play             the same hosts stay running, with the web UI
        make demo VERBOSE=1   also shows the output of 'weave status' on each host
        README.md             two containers on your own hosts"""
 
