@@ -13,6 +13,7 @@ import image
 import pytest
 from architectures import native
 
+from tests.docs.lab_tutorial import run_tutorial
 from tests.support import debian_root
 from tests.support import download_cache as cache
 from tests.support.busybox import IMAGE
@@ -126,6 +127,10 @@ def newest(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[DockerHost]:
         machine("install", "-D", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
         machine("dpkg", "--install", f"{PRODUCT}/{packages[0].name}")
         yield machine
+
+
+def test_the_labs_tutorial_runs_from_the_package_with_the_newest_docker(newest: DockerHost) -> None:
+    run_tutorial(newest)
 
 
 def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(newest: DockerHost) -> None:
