@@ -35,6 +35,21 @@ def test_sweep_frees_leaked_addresses_and_endpoints_after_a_grace_period(tmp_pat
     asyncio.run(scenario())
 
 
+def test_of_the_endpoints_that_docker_omits_only_those_back_on_the_host_are_removed_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(event_watcher, "inner_ifname", lambda holder, _: "lo" if "stopped" in holder else "moved-away")
+
+    async def scenario() -> None:
+        harness = WatchHarness(tmp_path)
+        for endpoint in ("running", "stopped"):
+            await harness.agent.attach(ENDPOINT + endpoint, "", (), multicast=False)
+        await harness.watch._sweep()
+        assert list(harness.agent.interfaces) == ["running"]
+
+    asyncio.run(scenario())
+
+
 def test_address_that_the_agent_allocates_after_a_request_timed_out_is_released(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
