@@ -5,7 +5,7 @@ network. It must not refuse, and must respond within `LIMIT_US`. The exceptions 
 from what is on the disks, never from the response:
 
 - The host is impaired: its agent is paused, or its disk or kernel fails.
-- It has no free address, or no slot yet. Before the first fault, it gets a slot on demand or leases it early.
+- It has no free address or subnet, or no slot yet. Before the first fault, it gets a slot on demand or early.
 - It is ephemeral, and its lease may have expired. It must still restart a container that has only just stopped.
 - It is recovering: it has not caught up with a peer since it lost its journal, or since it started and connected.
 - It is leaving: it was removed, reset or shut down, or may be locked out.
@@ -20,7 +20,8 @@ from core.facts.keys import read_address_key, read_attachment_key, retired_key
 from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord
 from core.ipam.address_range import hosts_of
 from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, slot_block
-from core.types import Address, Subnet, cidr_of
+from core.networks.claims import SUBNET_SIZE, overlaps
+from core.types import Address, Subnet, cidr_of, subnet_of
 from sim import actions
 from sim.action import Action, ActionCategory
 from sim.checks.rings import RingChecks, ring_of
@@ -132,7 +133,7 @@ class AvailabilityChecks:
         if host.config.ephemeral_ms and not self._has_lease(host) and not self._is_prompt_restart(host, user, pending):
             return False
         if user.network:
-            return self._has_room_in_slots(host, user)
+            return self._has_subnet(host, user) and self._has_room_in_slots(host, user)
         return all(self._has_room(host, part) for part in universe.parts)
 
     # The exceptions.
@@ -198,6 +199,13 @@ class AvailabilityChecks:
         others = (other for other in self._simulation.expected.users[host.index].values() if other is not user)
         rivals = [other for other in others if other.network == user.network]
         return all(other.addresses and last not in other.addresses for other in rivals)
+
+    def _has_subnet(self, host: Host, user: User) -> bool:
+        """Return whether a network exists already, or `--network-range` is usable and has room for another."""
+        whole, universe = subnet_of(host.config.network_range), host.config.universe
+        networks = {record.network for _, _, record in self._known(host).all(AttachmentRecord) if record.network}
+        is_usable = universe is not None and not any(overlaps(part, whole) for part in universe.parts)
+        return user.network in networks or (is_usable and len(networks) < whole.size // SUBNET_SIZE)
 
     def _has_room_in_slots(self, host: Host, user: User) -> bool:
         block, simulation = slot_block(host.config.universe), self._simulation

@@ -31,7 +31,7 @@ def attempt(network: SimulatedNetwork, *actions: Action) -> list[str]:
 
 
 def refuse_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(NetworkAddresses, "_unusable_reason", lambda _: "any reason")
+    monkeypatch.setattr(NetworkAddresses, "_unusable_reason", lambda *_: "any reason")
 
 
 @pytest.mark.parametrize("action", [NEW, RestartPluginContainer(A, "web0")])
