@@ -89,7 +89,12 @@ def _connection(context: Context, key: str, link: LinkRecord) -> ConnectionStatu
 def _connections(
     context: Context, sessions: Sessions, transports: TransportSelection, dialler: Dialler
 ) -> tuple[ConnectionStatus, ...]:
-    lines = [_session(context, transports, session) for session in sessions.all() if not session.expected]
+    targets = {entry.target: entry for entry in sorted(dialler.dial_targets(), key=lambda entry: entry.is_named)}
+    lines = [
+        _session(context, transports, session, targets.get(session.target))
+        for session in sessions.all()
+        if not session.expected
+    ]
     open_targets = {session.target: None for session in sessions.all()}
     idle_targets = [entry for entry in dialler.dial_targets() if entry.target not in open_targets]
     # If an address was both named and discovered, the operator's own entry is shown.
@@ -110,10 +115,18 @@ def _connections(
     return tuple(sorted(lines, key=lambda line: (line.outbound, line.address)))
 
 
-def _session(context: Context, transports: TransportSelection, session: Session) -> ConnectionStatus:
+def _session(
+    context: Context, transports: TransportSelection, session: Session, target: DialTarget | None
+) -> ConnectionStatus:
     address = str(session.remote)
     if session.hello is None:
-        return ConnectionStatus(address, session.outbound, "pending", None, "", "no Hello yet", (), None)
+        waiting = ConnectionStatus(address, session.outbound, "pending", None, "", "no Hello yet", (), None)
+        if target is None:
+            return waiting
+        # A locked network takes seconds to refuse each attempt. Until then, the last failure still applies.
+        return replace(
+            waiting, code=target.code, named_as=target.target if target.is_named else "", expected=target.peer
+        )
     peer, nickname = session.hello.peer, session.hello.nickname
     record = transports.own_links.get(peer)
     transport = "" if record is None else record.transport

@@ -43,7 +43,7 @@ class ConnectionStatus:
     path_codes: tuple[Problem, ...] = ()
     """The codes for `why`: one for each transport that is not used, fastest first."""
     named_as: str = ""
-    """The target as the operator typed it; empty if the operator did not name it, or a connection is open."""
+    """The target as the operator typed it; empty if the operator did not name it, or its session is up."""
     expected: PeerName | None = None
     """The peer that a target without a connection belongs to, if that is known."""
 

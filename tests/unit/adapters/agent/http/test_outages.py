@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from adapters.agent.http.outages import Health, host_health, project_health
+from core.events import DialFailed, LinkUp
 from core.facts.keys import container_key, link_key, local_container_key
 from core.facts.types import ContainerRecord, LinkRecord, LocalContainerRecord, gone, put
 from core.health.diagnostic import ReportedProblem, alarm
@@ -17,8 +18,10 @@ from core.kernel.objects import Bridge, ContainerVeth, VxlanPort
 from core.kernel.reconciler import FailingOperation
 from core.membership.lock.status import MembershipStatus, MemberStatus
 from core.mesh.status import ConnectionStatus
+from core.types import HostPort, Instant, LinkId
 from core.views.problem_list import all_problems, list_problems
 from core.views.status import Status
+from tests.unit.core.playbook import Playbook, config
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.statuses import failed, link, status_with
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
@@ -130,3 +133,13 @@ def test_project_needs_its_own_dependencies_which_may_have_completed() -> None:
     assert list(shop(hosts).failures) == ["Init.db"]
     amend(hosts, "shop-Init.db-1", has_succeeded=True)
     assert shop(hosts).failures == {}
+
+
+def test_rejection_lasts_while_the_next_attempt_waits_for_admission() -> None:
+    host = Playbook(config(targets=("192.0.2.1",)))
+    host.start()
+    host.happens(DialFailed("192.0.2.1", "the network is locked", Problem.NOT_ADMITTED))
+    host.happens(LinkUp(LinkId(1), remote=HostPort("192.0.2.1", 6783), outbound=True, target="192.0.2.1"))
+    status = host.replica.describe(Instant(host.now_ms, 0))
+    assert [line.state for line in status.mesh.connections] == ["pending"]
+    assert failures(status) == ["join"]
