@@ -127,7 +127,9 @@ def test_ls_and_why_show_named_networks(host1: Shell) -> None:
             ("shop-store-1", 1),
         ]
         assert host1.run("weave why app store:5432").startswith("allowed")
-        assert "share no network: edge is on shop_front, and store" in host1.run("weave why edge store:5432")
+        assert "share no network: shop-edge-1 is on shop_front, and shop-store-1" in host1.run(
+            "weave why edge store:5432"
+        )
         for name in ("store", "store.shop_back", "store.shop_back.weave.local"):
             assert re.match(r"store.shop_back. resolves to 10.*for shop-store-1 ", host1.run(f"weave why {name}"), re.S)
         address = local["Containers"][1]["Addresses"][0].partition("/")[0]

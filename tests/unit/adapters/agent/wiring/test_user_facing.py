@@ -35,7 +35,7 @@ def test_every_unprivileged_route_is_in_the_openapi_file_or_known_to_be_internal
     internal = {
         "/alarms", "/dns-address-attached", "/dns-ready", "/hosts/public", "/ipam/idle", "/lookup/{name}", "/notices",
         "/peers", "/policies", "/policies/drops", "/policies/why", "/ps", "/services", "/services/{name}",
-        "/status-blocks", "/troubles", "/version", "/waiting", "/workloads",
+        "/status-blocks", "/troubles", "/version", "/waiting", "/why/public", "/workloads",
     }  # fmt: skip
     served = {route.path for route in routes if route.audience not in (Audience.ROOT, Audience.BROWSERS)}
     assert served - internal == set(SPEC["paths"])
