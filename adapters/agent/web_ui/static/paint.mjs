@@ -63,7 +63,7 @@ function paintLinks({ context, model, layout, view, lineColours, selected, brigh
     const transport = transportOf(link.link);
     const rate = model.rates[link.key];
     const isChosen = selected && selected.section === "links" && selected.key === link.key;
-    const isUsual = isCrowded && !rate && (transport === "fastdp" || transport === "none" || layout.hosts.size > HOSTS_MAX);
+    const isUsual = isCrowded && !rate && (transport !== "stream" || layout.hosts.size > HOSTS_MAX);
     if (isUsual && (isMoving || opacity < 1 || layout.links.length > RECEDED_MAX)) continue;
     const width = isChosen ? 5 : rate ? Math.min(4.5, 2 + Math.log10(1 + rate[0] + rate[1]) * 0.35) : isUsual ? 1 : 1.8;
     const look = `${transport} ${Math.round(2 * width) / 2} ${isUsual ? RECEDED : 1}`;
