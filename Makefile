@@ -8,7 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: test test-system test-compatibility test-machines test-migration test-full-node test-passwords test-release
 .PHONY: soak chaos lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
-.PHONY: setup constraints demo play kubernetes bench mutants bpf docs image deb docker-plugin release clean
+.PHONY: setup constraints demo demo-compose play kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
 RESULTS := build/test-results
 # Workers take whole files, which share fixtures, in the order that tests/conftest.py gives them.
@@ -140,6 +140,12 @@ play:
 	@demo/requirements.sh $@ $(VENV)
 	@$(MAKE) --no-print-directory --silent setup
 	@$(PY) -m demo.play
+
+# Two Compose projects on three hosts with Docker, through a partition and a power cut. Needs root.
+demo-compose:
+	@demo/requirements.sh $@ $(VENV)
+	@$(MAKE) --no-print-directory --silent $(READY_QUICK)
+	@$(PY) -m demo.compose
 
 # Cache the programs for tests/kubernetes: downloaded if micromamba is installed, otherwise built in some minutes.
 kubernetes: $(VENV)/.ready-test
