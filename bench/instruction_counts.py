@@ -12,6 +12,7 @@ import re
 import statistics
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,10 +23,16 @@ from bench.encrypted_peers import docker_overlay, in_batches, like_a_docker_host
 from bench.figures import inside
 from bench.networks import PASSWORD, Network, lab_of, network_of, sh
 from bench.peers import wait_for, wait_until_connected
+from datapath.cpu_features import CPU_INFO, has_aes_instructions
+from datapath.sleeve.aead import is_aegis_fast
 
 COUNTS = {"tcp": 2 << 20, "udp": 512, "pingpong": 128}
 """The bytes, datagrams and round trips of one round."""
 ROUNDS = 3
+ESP, SLEEVE = "weavenet, ESP", "weavenet, sleeve"
+"""The rows with the ciphers that weavenet chooses on this CPU."""
+FORCED = ", forced to "
+"""Separates one of these names from a cipher that weavenet does not choose."""
 HOSTS = ("A", "B")
 BLOCK_ESP = "table ip no-esp { chain input { type filter hook input priority 0; meta l4proto esp drop; }; }"
 
@@ -52,19 +59,42 @@ def networks() -> Iterator[Network]:
     yield routed
     with in_batches(routed):
         yield replace(routed, name="WireGuard, batched")
+    esp_has_aes, sleeve_has_aes = has_aes_instructions(), is_aegis_fast()
+    for with_aes in (not esp_has_aes, esp_has_aes):
+        esp = ESP if with_aes == esp_has_aes else ESP + FORCED + ("AES-GCM" if with_aes else "ChaCha20")
+        sleeve = SLEEVE if with_aes == sleeve_has_aes else SLEEVE + FORCED + ("AEGIS" if with_aes else "ChaCha20")
+        with _reported_cpu_flags("aes avx" if with_aes else ""):
+            yield from _weavenet(esp, sleeve)
+
+
+@contextmanager
+def _reported_cpu_flags(flags: str) -> Iterator[None]:
+    """Make agents choose their ciphers for these flags. The kernel and libsodium still see the real CPU."""
+    file = Path("/run/cpuinfo")
+    file.write_text(f"flags: {flags}\n")
+    sh("mount", "--bind", str(file), str(CPU_INFO))
+    try:
+        yield
+    finally:
+        sh("umount", str(CPU_INFO))
+
+
+def _weavenet(esp: str, sleeve: str) -> Iterator[Network]:
     with lab_of("esp", HOSTS, ("--no-dns", "--password", PASSWORD)) as lab:
-        ours = like_a_docker_host(network_of(lab, "weavenet, ESP", "B"))
+        ours = like_a_docker_host(network_of(lab, esp, "B"))
         _wait_for_transport(lab, "fastdp")
         yield ours
         _on_both(ours, "nft", BLOCK_ESP)
         _wait_for_transport(lab, "sleeve")
-        yield replace(ours, name="weavenet, sleeve")
+        yield replace(ours, name=sleeve)
+        if esp != ESP:
+            return
         sh("modprobe", "esp4_offload")
         # Only new security associations get the full effect. The agents replace those that disappear.
         _on_both(ours, "ip", "xfrm", "state", "flush")
         _on_both(ours, "nft", "delete table ip no-esp")
         _wait_for_transport(lab, "fastdp")
-        yield replace(ours, name="weavenet, ESP with esp4_offload")
+        yield replace(ours, name=f"{ESP} with esp4_offload")
 
 
 def _on_both(network: Network, *args: str) -> None:

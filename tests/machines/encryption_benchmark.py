@@ -4,6 +4,8 @@
 
 It needs root and `./setup.sh .venv machines`, but no KVM. Each guest takes some minutes, and runs
 `bench/instruction_counts.py`. The logs and results stay in `bench/results/GUEST/`.
+
+ESP and the sleeve run with each of their ciphers. The benchmark fails if weavenet has chosen a clearly worse one.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import json
 import sys
 from pathlib import Path
 
+from bench.instruction_counts import ESP, FORCED
 from bench.networks import compile_c
 from tests.support import debian_root, guest
 from tests.support.download_cache import UnavailableError
@@ -19,12 +22,15 @@ from tests.support.download_cache import UnavailableError
 BENCH = Path(__file__).parents[2] / "bench"
 GUESTS = {
     "debian13": ("trixie", guest.WITH_AES),
+    "debian13-no-avx": ("trixie", guest.WITHOUT_AVX),
     "debian13-no-aes": ("trixie", guest.WITHOUT_AES),
     "debian12": ("bookworm", guest.WITH_AES),
+    "debian12-no-avx": ("bookworm", guest.WITHOUT_AVX),
     "debian12-no-aes": ("bookworm", guest.WITHOUT_AES),
 }
 """The suite whose kernel a guest runs, and its CPU."""
-BASELINE = "weavenet, ESP"
+CHOSEN_COST_MAX = 1.1
+"""The limit for the cost of the chosen cipher, relative to that of any other."""
 COLUMNS = {"tcp": "TCP byte", "udp": "64-byte datagram", "pingpong": "round trip"}
 Counts = dict[str, dict[str, float]]
 
@@ -37,13 +43,18 @@ def main(names: list[str]) -> int:
     if why := debian_root.why_none() or ("" if guest.has_qemu() else "run './setup.sh .venv machines' to install QEMU"):
         print(f"cannot boot a guest: {why}", file=sys.stderr)
         return 1
+    status = 0
     for name in names or GUESTS:
         try:
-            print(table(measure(name)), flush=True)
+            counts = measure(name)
         except (guest.GuestError, UnavailableError) as error:
             print(f"{name}: {error}", file=sys.stderr)
             return 1
-    return 0
+        print(table(counts), flush=True)
+        for line in poor_choices(counts):
+            print(f"{name}: {line}", file=sys.stderr)
+            status = 1
+    return status
 
 
 def measure(name: str) -> Counts:
@@ -58,12 +69,22 @@ def measure(name: str) -> Counts:
     return counts
 
 
+def poor_choices(counts: Counts) -> list[str]:
+    """Describe each kind of traffic for which the chosen cipher exceeds `CHOSEN_COST_MAX`."""
+    return [
+        f"per {title}, the chosen cipher takes {ratio:.2f} times the instructions of '{name}'"
+        for name, row in counts.items()
+        for kind, title in COLUMNS.items()
+        if (ratio := counts[name.partition(FORCED)[0]][kind] / row[kind]) > CHOSEN_COST_MAX
+    ]
+
+
 def table(counts: Counts) -> str:
     """Return the counts, each with its ratio to that of weavenet's ESP."""
-    lines = [f"{'Instructions per':<32}" + "".join(f"{title:>20}" for title in COLUMNS.values())]
+    lines = [f"{'Instructions per':<40}" + "".join(f"{title:>20}" for title in COLUMNS.values())]
     for name, row in counts.items():
-        cells = (f"{row[kind]:,.1f} ({row[kind] / counts[BASELINE][kind]:.2f})" for kind in COLUMNS)
-        lines.append(f"{name:<32}" + "".join(f"{cell:>20}" for cell in cells))
+        cells = (f"{row[kind]:,.1f} ({row[kind] / counts[ESP][kind]:.2f})" for kind in COLUMNS)
+        lines.append(f"{name:<40}" + "".join(f"{cell:>20}" for cell in cells))
     return "\n".join(lines)
 
 
