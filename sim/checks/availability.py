@@ -120,7 +120,8 @@ class AvailabilityChecks:
         config = host.config
         is_large = config.universe is not None and config.universe.parts[0].prefix <= EARLY_PREFIX_MAX
         is_eligible = config.has_plugin and is_large and config.seed.mode != "observer"
-        return is_eligible and len(self._world.hosts) <= EARLY_HOSTS_MAX and self._calm_snapshots >= EARLY_SNAPSHOTS
+        is_due = is_eligible and len(self._world.hosts) <= EARLY_HOSTS_MAX and self._calm_snapshots >= EARLY_SNAPSHOTS
+        return is_due and self._is_undisturbed()
 
     def _must_succeed(self, host: Host, pending: Pending) -> bool:
         user, universe = self._simulation.expected.users[host.index].get(pending.user), host.config.universe
