@@ -6,6 +6,7 @@ What would affect only networks that this host does not use is information.
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -31,7 +32,8 @@ def network_findings(plugin: PluginOptions | None, range_overlap: str) -> Iterat
     """Yield the findings. `range_overlap` describes a route inside `--network-range`, if there is one."""
     networks: Sequence[Json] = ()
     try:
-        if plugin is not None and plugin.docker and (daemon := running_daemon()) is not None:
+        # Another check reports that root is needed.
+        if plugin is not None and plugin.docker and os.geteuid() == 0 and (daemon := running_daemon()) is not None:
             networks = json.loads(
                 checked("/networks", exchange(plugin.docker, "GET", "/networks", timeout_s=TIMEOUT_S))
             )
