@@ -376,3 +376,12 @@ def test_detach_keeps_an_address_that_another_interface_of_the_container_has() -
     host.detach()
     assert replies(host) == ["10.32.0.1/24"] * 3
     assert (host.record, host.held()) == (None, ["10.32.0.1/24"])
+
+
+def test_one_refusal_of_the_kernel_fails_an_attach() -> None:
+    host = Host()
+    refusals = iter([Refused("no such process", "start the container first")])
+    host.kernel.fail = lambda op: next(refusals, None) if isinstance(op.object, ContainerVeth) else None
+    host.attach()
+    host.settle()
+    assert replies(host) == ["no: no such process; start the container first"]

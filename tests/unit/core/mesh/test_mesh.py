@@ -9,8 +9,9 @@ from core.events import (
     Lookup,
 )
 from core.facts.types import TargetRecord
+from core.protocol.messages import Digest
 from crdt.fact import Delta, Origin
-from tests.unit.core.playbook import ME, Playbook, config, of
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, of
 from tests.unit.core.replica_requests import run_command
 
 
@@ -42,3 +43,12 @@ def test_targets_of_a_previous_incarnation_are_restored_only_with_resume() -> No
         assert of(host.start(), Dial) == expected_dials
         targets = [record.name for _, record in host.replica.facts.of(ME, TargetRecord)]
         assert targets == [dial.target for dial in expected_dials]
+
+
+def test_only_a_matching_digest_ends_the_initial_sync() -> None:
+    host = Playbook(config(targets=("10.0.0.9",)))
+    host.start()
+    host.session(1, HIGH)
+    root = host.replica.store.digest.root
+    assert not of(host.hears(1, Digest(root ^ 1)), Persist)
+    assert of(host.hears(1, Digest(root)), Persist)

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from core.facts.removed_peers import removed_peers
 from core.facts.types import FenceRecord, TakeoverRecord, put
+from core.protocol.messages import SpaceAsk
 from tests.laws.ipam_cluster import Cluster
-from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
+from tests.unit.core.ipam.removal.rmpeer import remove, request_removal, three_hosts
 
 
 def waiting_cluster() -> Cluster:
@@ -130,3 +131,23 @@ def test_rmpeer_without_a_reachable_majority_fails_and_leaves_no_takeover() -> N
     run_with_hosts(cluster, down=(3, 4, 5, 6, 7))
     assert rmpeer(cluster, 1, "h6").startswith("! h6 cannot be removed safely")
     assert targets(cluster) == []
+
+
+def test_fence_outlasts_a_day_and_a_restart_of_the_voter() -> None:
+    cluster = waiting_cluster()
+    voter, target = cluster.hosts[3], cluster.hosts[6]
+    cluster.wall_ms += 86_400_000
+    voter.crash()
+    assert target.name in voter.context.facts.fences
+
+
+def test_takeover_outranks_a_grant_that_arrives_after_the_fences_have_ended() -> None:
+    cluster, remover, receiver, dead = three_hosts()
+    ((lo, hi),) = dead.owned_blocks()
+    cluster.partition(dead)
+    dead.do(lambda: dead.allocator.received(receiver.name, SpaceAsk(lo, hi - 1, False)))
+    assert dead.owned_blocks() != [(lo, hi)]
+    remove(remover, "h3")
+    cluster.heal()
+    cluster.settle()
+    assert (lo, hi) in remover.owned_blocks()

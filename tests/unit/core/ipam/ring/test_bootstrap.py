@@ -7,8 +7,8 @@ from dataclasses import replace
 from core.config import SeedMode
 from core.effects import EmitLog
 from core.events import Allocate
-from core.facts.keys import decided_key, proposal_key
-from core.facts.types import RingClaim, SeedAccepted, SeedProposal, TargetRecord, put
+from core.facts.keys import decided_key, promise_key, proposal_key
+from core.facts.types import RingClaim, SeedAccepted, SeedPromise, SeedProposal, TargetRecord, put
 from core.ipam.address_range import universe_of
 from core.ipam.ring.bootstrap import divide, ring_id_of
 from core.types import Address, Instant, PeerName
@@ -248,3 +248,31 @@ def test_other_hosts_store_the_seed_decision_while_the_five_are_unreachable() ->
     cluster.heal()
     cluster.settle()
     assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5]
+
+
+def test_acceptor_refuses_a_lower_ballot_even_if_the_promised_proposal_is_gone() -> None:
+    cluster = Cluster(2, mode=SeedMode("consensus", count=3))
+    proposer, voter = cluster.hosts
+    voter.do(lambda: voter.context.write(put(promise_key(cluster.universe), SeedPromise(2, HIGH))))
+    for number, accepted in ((1, []), (3, [3])):
+        proposal = put(proposal_key(cluster.universe), SeedProposal(number, (proposer.name,)))
+        proposer.do(lambda proposal=proposal: proposer.context.write(proposal))
+        deliver_stream(proposer, voter)
+        assert [vote.round for _, vote in voter.context.facts.of(voter.name, SeedAccepted)] == accepted
+
+
+def proposed_rounds(host: Host) -> list[int]:
+    return [proposal.round for _, proposal in host.context.facts.of(host.name, SeedProposal)]
+
+
+def test_host_without_its_journal_proposes_only_in_sync_and_reuses_no_round() -> None:
+    (host,) = Cluster(1, mode=SeedMode("consensus", count=3)).hosts
+    host.allocate("c")
+    (first,) = proposed_rounds(host)
+    host.wipe()
+    host.allocate("c")
+    assert proposed_rounds(host) == []
+    host.in_sync = True
+    host.do(host.allocator.facts_changed)
+    (second,) = proposed_rounds(host)
+    assert second != first

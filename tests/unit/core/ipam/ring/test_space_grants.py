@@ -7,7 +7,7 @@ from core.ipam.ring.space_requests import AGAIN_MS
 from core.protocol.messages import SpaceAsk
 from core.types import address_of
 from tests.laws.ipam_cluster import Cluster
-from tests.unit.core.ipam.clusters import fill, pending
+from tests.unit.core.ipam.clusters import deliver_stream, fill, pending
 
 
 def test_a_host_without_free_addresses_is_granted_the_upper_half() -> None:
@@ -57,3 +57,17 @@ def test_fragmented_free_addresses_are_granted_without_long_delays() -> None:
     requests = [h1.allocate(f"more{index}") for index in range(4)]
     cluster.settle(4 * AGAIN_MS)
     assert None not in [h1.reply(request) for request in requests]
+
+
+def test_stream_of_the_grantor_alone_shows_a_grant_after_its_receiver_has_claimed_it() -> None:
+    cluster = Cluster(3)
+    receiver, grantor, late = cluster.hosts
+    cluster.partition(late)
+    fill(receiver, 32)
+    cluster.settle()
+    # The grantor rewrites its claims when its free space shrinks.
+    fill(grantor, 7)
+    cluster.settle()
+    cluster.heal()
+    deliver_stream(grantor, late)
+    assert [(run.lo, run.hi) for run in late.allocator.ring.view().runs_of(grantor.name)] == grantor.owned_blocks()

@@ -105,3 +105,14 @@ def test_claim_times_out_if_the_owner_is_unreachable() -> None:
     assert h1.reply(request) is None
     cluster.settle(200_000)
     assert h1.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it is not responding"
+
+
+def test_lost_request_to_the_only_other_owner_is_repeated_within_a_minute() -> None:
+    cluster = Cluster(2)
+    h1, _ = cluster.hosts
+    cluster.settle()
+    fill(h1, 31)
+    request = h1.allocate("more")
+    cluster.packets.clear()
+    cluster.settle(60_000)
+    assert h1.reply(request) == "10.32.0.47/26"
