@@ -1,1 +1,1 @@
-"""Mutation testing of the simulator: injects known bugs one at a time, and checks that the simulator finds them."""
+"""Mutation testing: injects known bugs one at a time, and checks that the simulator or a named test detects each."""

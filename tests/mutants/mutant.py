@@ -1,14 +1,16 @@
-"""Loads mutants and applies them to a copy of the code. A mutant is a deliberate bug that the simulator should find.
+"""Loads mutants. A mutant is a deliberate bug, together with the scenario or the test that detects it.
 
-Each mutant is a set of text replacements in `core` or `crdt`. The TOML files in this directory define them, by topic:
+Each mutant is a set of text replacements in the source. The TOML files in this directory define them, by topic:
 
     [[mutant]]
     name = "answer-before-durable"      # unique
     mistake = "A request is answered before its fact is on disk."
-    profile = "all"                     # the workload and faults to simulate (`sim.run.PROFILES`); default "all"
-    by = ["I2", "I8"]                   # the invariants expected to detect it; "crash" for a failed assertion
-    seeds = 100                         # the maximum number of random seeds to try
-    survives = "…"                      # only if the simulator cannot detect it: the reason
+    # Either the simulator detects it, in `scenarios/NAME.json`:
+    by = ["I2", "I8"]                   # the invariants that may be violated; "AssertionError" for a failed assertion
+    profile = "all"                     # where `--search` looks for a scenario (`sim.run.PROFILES`); default "all"
+    # Or a test does, in its own process:
+    test = "tests/unit/….py::test_…"
+    by = ["Failed"]                     # the exceptions that it may fail with; default "AssertionError"
     [[mutant.edit]]                     # one or more
     file = "core/context.py"
     old = '''…'''                       # must occur exactly once in the file
@@ -19,7 +21,6 @@ Source: DeMillo, Lipton & Sayward, "Hints on Test Data Selection" (1978).
 
 from __future__ import annotations
 
-import shutil
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -28,9 +29,6 @@ from typing import Any
 
 LISTS = Path(__file__).parent
 ROOT = LISTS.parents[1]
-PACKAGES = ("crdt", "core", "sim")
-"""The packages that a simulation needs. Only the first two may be mutated."""
-SEEDS = 1000
 
 
 class Outdated(Exception):
@@ -62,13 +60,15 @@ class Mutant:
     topic: str
     """The name of the TOML file that defines it, without the extension."""
     profile: str = "all"
-    """The simulation profile that is expected to detect it."""
-    by: tuple[str, ...] = ()
-    """The invariants that are expected to detect it, or `crash`."""
-    seeds: int = SEEDS
-    """The maximum number of seeds to try."""
-    survives: str = ""
-    """Why no seed can detect it; empty if it must be detected."""
+    """The simulation profile in which to search for a scenario."""
+    by: tuple[str, ...] = ("AssertionError",)
+    """The failures that count as a detection: names of invariants or exceptions."""
+    test: str = ""
+    """The node ID of the test that detects it; empty if a scenario does."""
+
+    @property
+    def scenario_file(self) -> Path:
+        return LISTS / "scenarios" / f"{self.name}.json"
 
 
 def mutants(directory: Path = LISTS) -> tuple[Mutant, ...]:
@@ -87,6 +87,8 @@ def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
     """Yield the path and new contents of every file that a mutant changes. Raises: Outdated."""
     texts: dict[str, str] = {}
     for edit in mutant.edits:
+        if not (root / edit.file).is_file():
+            raise Outdated(f"mutant {mutant.name}: {edit.file} is missing; change tests/mutants/{mutant.topic}.toml")
         text = texts[edit.file] if edit.file in texts else (root / edit.file).read_text("utf-8")
         count = text.count(edit.old)
         if count != 1:
@@ -98,23 +100,14 @@ def changed(mutant: Mutant, root: Path = ROOT) -> Iterator[tuple[str, str]]:
     yield from texts.items()
 
 
-def plant(mutant: Mutant | None, directory: Path, root: Path = ROOT) -> None:
-    """Copy the code at `root` to a directory, and apply the mutant if one is given. Raises: Outdated."""
-    texts = [] if mutant is None else list(changed(mutant, root))
-    for package in PACKAGES:
-        shutil.copytree(root / package, directory / package)
-    for path, text in texts:
-        (directory / path).write_text(text, "utf-8")
-
-
 def _read(entry: dict[str, Any], topic: str) -> Mutant:
     """Convert a TOML entry to a mutant. Its keys are the fields of `Mutant`, except for `edit`. Any: TOML."""
-    fields = {**entry, "by": tuple(entry.get("by", ())), "topic": topic}
+    fields = {key: tuple(value) if key == "by" else value for key, value in entry.items()}
     edits = fields.pop("edit", ())
     try:
-        mutant = Mutant(**fields, edits=tuple(Edit(**edit) for edit in edits))
+        mutant = Mutant(**fields, topic=topic, edits=tuple(Edit(**edit) for edit in edits))
     except TypeError as error:
         raise Outdated(f"{topic}.toml: {entry.get('name', 'an entry without a name')}: {error}") from None
-    if not mutant.edits or not (mutant.by or mutant.survives):
-        raise Outdated(f"{topic}.toml: {mutant.name} needs an edit, and who may catch it or why it survives")
+    if not mutant.edits or not ("by" in entry or mutant.test):
+        raise Outdated(f"{topic}.toml: {mutant.name} needs an edit, and the invariants or the test that detect it")
     return mutant

@@ -6,41 +6,45 @@ import pytest
 
 from tests.mutants import __main__ as command
 from tests.mutants.mutant import Edit, Mutant
-from tests.mutants.trial import Verdict
+from tests.mutants.trial import attempt
 
-MUTANT = Mutant("off-by-one", "One too many.", (Edit("core/a.py", "1", "2"),), "ring", by=("I2",))
-SURVIVOR = Mutant("slow", "Twice the work.", (Edit("core/a.py", "1", "2"),), "ring", survives="only slower")
-CRASH = "crash: Traceback (most recent call last):\n  File\nAssertionError: two of them\n"
+GUARD = "if delta.since > held:"
+TEST = "tests/unit/crdt/test_store.py::test_delta_that_skips_sequence_numbers_is_reported_as_a_gap"
+
+
+def with_guard(new: str, test: str = TEST) -> Mutant:
+    return Mutant("gap", "A gap is ignored.", (Edit("crdt/store.py", GUARD, new),), "crdt", test=test)
 
 
 @pytest.mark.parametrize(
-    ("verdict", "shown", "is_as_listed"),
+    ("new", "status", "row", "counts"),
     [
-        (Verdict(MUTANT, 7, "I2: two of them", 8, 1.0), "I2: two of them", True),
-        (Verdict(MUTANT, 7, "I3: no owner", 8, 1.0), "I3: no owner (its entry expects I2)", True),
-        (Verdict(MUTANT, 7, CRASH, 8, 1.0), "crash: AssertionError: two of them (its entry expects I2)", True),
-        (Verdict(MUTANT, -1, "", 60, 1.0), "SURVIVES: One too many.", False),
-        (Verdict(SURVIVOR, -1, "", 60, 1.0), "survives: only slower", True),
-        (Verdict(SURVIVOR, 7, "I2: two of them", 8, 1.0), "I2: two of them (its entry says that it survives)", False),
+        ("if False:", 0, "test     AssertionError", "1 by a test, 0 not caught"),
+        (GUARD, 1, "NOT CAUGHT: it survives: A gap is ignored.", "0 by a test, 1 not caught"),
     ],
 )
-def test_table_row_shows_the_verdict_and_whether_it_was_expected(
-    verdict: Verdict, shown: str, is_as_listed: bool
+def test_table_summary_and_exit_status_show_whether_a_mutant_is_caught(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], new: str, status: int, row: str, counts: str
 ) -> None:
-    assert (command._found(verdict), verdict.is_as_listed) == (shown, is_as_listed)
+    monkeypatch.setattr(command, "mutants", lambda: (with_guard(new),))
+    assert command.main([]) == status
+    first, last = capsys.readouterr().out.splitlines()
+    assert row in first
+    assert last.endswith(counts)
 
 
-def test_summary_line_counts_caught_and_surviving_mutants() -> None:
-    verdicts = [
-        Verdict(MUTANT, 7, "I2: two of them", 8, 1.2),
-        Verdict(MUTANT, 1200, "I2: two of them", 1201, 100.0),
-        Verdict(MUTANT, -1, "", 60, 1.0),
-        Verdict(SURVIVOR, -1, "", 60, 1.0),
-    ]
-    text = (
-        "4 mutants in 103 CPU seconds: 2 caught, 1 of them within 1000 seeds; 1 survived unexpectedly, 1 as explained"
-    )
-    assert command._summary(verdicts) == text
+@pytest.mark.parametrize(
+    ("mutant", "reason"),
+    [
+        (with_guard("if no_such_name:"), "Undefined name"),
+        (with_guard("if delta.no_such_field:"), "expects AssertionError, but the failure is AttributeError"),
+        (with_guard("if False:", f"{TEST}_renamed"), "did not run"),
+    ],
+)
+def test_outdated_mutant_does_not_count_as_caught(mutant: Mutant, reason: str) -> None:
+    verdict = attempt(mutant)
+    assert not verdict.is_caught
+    assert reason in verdict.text
 
 
 def test_unknown_mutant_name_is_rejected(capsys: pytest.CaptureFixture[str]) -> None:

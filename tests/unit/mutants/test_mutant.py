@@ -8,25 +8,27 @@ from pathlib import Path
 import pytest
 
 from sim.run import PROFILES
-from tests.mutants.mutant import Edit, Mutant, Outdated, changed, mutants, plant
-
-COUNT_MIN = 20
-INVARIANTS = (*(f"I{number}" for number in range(1, 12)), "I15", "I22", "I23", "I24", "I25", "I26", "crash")
+from tests.mutants.mutant import LISTS, ROOT, Edit, Mutant, Outdated, changed, mutants
 
 
 @pytest.mark.parametrize("mutant", mutants(), ids=lambda mutant: mutant.name)
 def test_mutant_still_applies_to_the_source_and_yields_valid_python(mutant: Mutant) -> None:
     for path, text in changed(mutant):
-        assert path.startswith(("core/", "crdt/"))
+        assert path.startswith(("core/", "crdt/", "adapters/"))
         ast.parse(text, path)
 
 
-def test_mutant_lists_have_enough_entries_with_known_profiles_and_invariants() -> None:
-    all_mutants = mutants()
-    assert sum(not mutant.survives for mutant in all_mutants) >= COUNT_MIN
-    for mutant in all_mutants:
+def test_every_mutant_has_an_existing_test_or_a_scenario_and_no_scenario_is_left_over() -> None:
+    for mutant in mutants():
         assert mutant.profile in PROFILES
-        assert all(kind in INVARIANTS for kind in mutant.by)
+        if mutant.test:
+            file, _, test = mutant.test.partition("[")[0].partition("::")
+            assert f"def {test}(" in (ROOT / file).read_text("utf-8"), mutant.name
+    assert {mutant.scenario_file for mutant in mutants() if not mutant.test} == set(LISTS.glob("scenarios/*"))
+
+
+def test_no_two_mutants_are_identical() -> None:
+    assert len({mutant.edits for mutant in mutants()}) == len(mutants())
 
 
 @pytest.mark.parametrize(("old", "count"), [("quorum", 0), ("x = 1\n", 2)])
@@ -44,7 +46,10 @@ def test_edit_that_does_not_match_exactly_once_is_reported_with_its_location(
     ("entry", "complaint"),
     [
         ('name = "a"\nmistake = "Oh."\nby = ["I1"]\n', "a needs an edit"),
-        ('name = "a"\nmistake = "Oh."\n[[mutant.edit]]\nfile = "f"\nold = "o"\nnew = "n"\n', "who may catch it"),
+        (
+            'name = "a"\nmistake = "Oh."\n[[mutant.edit]]\nfile = "f"\nold = "o"\nnew = "n"\n',
+            "the invariants or the test",
+        ),
         ('name = "a"\nmistake = "Oh."\ncolour = 3\n', "unexpected keyword argument 'colour'"),
         ('mistake = "Oh."\n', "an entry without a name"),
         ('name = "a"\nmistake = "Oh."\n[[mutant.edit]]\nfile = "f"\n', "missing 2 required"),
@@ -62,15 +67,3 @@ def test_duplicate_mutant_names_are_rejected(tmp_path: Path) -> None:
     (tmp_path / "two.toml").write_text(entry)
     with pytest.raises(Outdated, match=r"two.toml: there are two mutants called a"):
         mutants(tmp_path)
-
-
-def test_mutated_copy_differs_only_in_the_edited_files(tmp_path: Path) -> None:
-    mutant = mutants()[0]
-    plant(None, tmp_path / "as-is")
-    plant(mutant, tmp_path / "mutated")
-    different = [
-        path.relative_to(tmp_path / "as-is").as_posix()
-        for path in sorted((tmp_path / "as-is").rglob("*.py"))
-        if path.read_bytes() != (tmp_path / "mutated" / path.relative_to(tmp_path / "as-is")).read_bytes()
-    ]
-    assert different == sorted({edit.file for edit in mutant.edits})
