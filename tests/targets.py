@@ -40,7 +40,7 @@ TARGETS = {
         "tests/unit/adapters/shared/docker/test_shim.py::test_committed_shim_is_reproducible_from_its_source",
         "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_committed_library_is_reproducible_from_its_source",
         "tests/unit/test_sanitizers.py",
-        # Laws and simulations that take more than some seconds, and the simulator's own tools.
+        # Laws, simulations and unit tests that take more than some seconds, and the simulator's own tools.
         "tests/laws/test_any_facts_laws.py",
         "tests/laws/test_recording_laws.py",
         "tests/sim/test_cost_of_joins.py",
@@ -57,6 +57,7 @@ TARGETS = {
         "tests/sim/test_replay.py",
         "tests/sim/test_shared_subnets.py",
         "tests/sim/test_takeover_votes.py",
+        "tests/unit/core/persistence/test_pending_writes.py",
         "tests/unit/sim/explore/",
         "tests/unit/sim/report/",
         "tests/unit/sim/test_cli.py",
@@ -68,6 +69,7 @@ TARGETS = {
         "tests/kernel/devices/test_neighbour_table.py",
         "tests/kernel/ipsec/test_esp_offload.py",
         "tests/packaging/test_debian_package.py::test_containers_survive_a_purge",
+        "tests/packaging/test_debian_package.py::test_the_labs_tutorial",
         # Releases before the previous one.
         "tests/docker/test_saved_config.py::test_upgrade_from_0_6_0",
         "tests/docker/test_saved_config.py::test_upgrade_of_a_0_6_0",
@@ -130,6 +132,7 @@ LONG = (
     "tests/docker/versions/test_comparison.py",
     "tests/docker/versions/test_compose_applications.py",
     "tests/docker/versions/test_dns_relay.py",
+    "tests/docker/versions/test_lab.py",
     "tests/compatibility/test_benchmarks.py",
     "tests/compatibility/test_kernel_5_10.py",
     "tests/compatibility/test_library_versions.py",
