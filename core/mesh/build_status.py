@@ -91,7 +91,7 @@ def _connections(
 ) -> tuple[ConnectionStatus, ...]:
     targets = {entry.target: entry for entry in sorted(dialler.dial_targets(), key=lambda entry: entry.is_named)}
     lines = [
-        _session(context, transports, session, targets.get(session.target))
+        _session(context, transports, session, targets.get(session.target or ""))
         for session in sessions.all()
         if not session.expected
     ]
