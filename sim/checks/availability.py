@@ -19,7 +19,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key, retired_key
 from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord
 from core.ipam.address_range import hosts_of
-from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, slot_block
+from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, SLOTS_MAX, slot_block
 from core.networks.claims import SUBNET_SIZE, overlaps
 from core.types import Address, Subnet, cidr_of, subnet_of
 from sim import actions
@@ -226,12 +226,14 @@ class AvailabilityChecks:
             if record.network and cidr_of(text).address // SLOT_SIZE % BLOCK_SIZE in slots
             if read_attachment_key(key)[0] not in users
         ]
-        count = len(slots) or int(self._has_room(host, block) or self._is_promised_a_slot(host))
+        count = len(slots) or int(self._has_room(host, block) or self._is_promised_a_slot(host, block))
         return len(users) + len(stale) <= count * SLOT_SIZE
 
-    def _is_promised_a_slot(self, host: Host) -> bool:
+    def _is_promised_a_slot(self, host: Host, block: Subnet) -> bool:
         """Return whether a host has had a slot, which it must keep, or can get one from any other host."""
         if host.config.ephemeral_ms or "two-rings" in self._simulation.scenario.allow:
+            return False
+        if sum(Address(lease.address) in block for _, _, lease in self._facts.all(AddressRecord)) >= SLOTS_MAX:
             return False
         return self._history(host).has_slot or (self._calm_snapshots > 0 and self._is_undisturbed())
 
