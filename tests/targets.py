@@ -43,6 +43,7 @@ TARGETS = {
         # Laws, simulations and unit tests that take more than some seconds, and the simulator's own tools.
         "tests/laws/test_any_facts_laws.py",
         "tests/laws/test_recording_laws.py",
+        "tests/sim/test_capacity.py",
         "tests/sim/test_cost_of_joins.py",
         "tests/sim/test_crash_points.py",
         "tests/sim/test_determinism.py",
@@ -54,8 +55,10 @@ TARGETS = {
         "tests/sim/test_rare.py",
         "tests/sim/test_recordings.py",
         "tests/sim/test_regressions.py",
+        "tests/sim/test_reinstalled_founder.py",
         "tests/sim/test_replay.py",
         "tests/sim/test_shared_subnets.py",
+        "tests/sim/test_stalled_neighbours.py",
         "tests/sim/test_takeover_votes.py",
         "tests/unit/core/persistence/test_pending_writes.py",
         "tests/unit/sim/explore/",
