@@ -61,8 +61,8 @@ class HomeNetwork:
         self._plug_in(name)
         self._log_in(name)
         serve = f"CMD echo {name} >/www/index.html; trap exit TERM; httpd -f -p 80 -h /www & wait"
-        for image in ("nginx:alpine", "redis"):
-            _import(host, image, busybox_image(), "EXPOSE 80", serve)
+        for image, port in (("nginx:alpine", 80), ("redis", 6379)):
+            _import(host, image, busybox_image(), f"EXPOSE {port}", serve)
 
     def add_traefik(self, programs: Path) -> None:
         """Give the server real Traefik, with Pebble in place of Let's Encrypt."""
