@@ -158,7 +158,7 @@ def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
 def release_idle_addresses(simulation: Simulation) -> None:
     """Release all addresses that are not attached, because pending requests may be waiting for them."""
     for host in simulation.world.hosts:
-        free = [name for name, user in simulation.expected.users[host.index].items() if not user.is_attached]
+        free = [user.name for user in simulation.idle_users(host, is_attached=False)]
         if free:
             ReleaseAddresses(HostIndex(host.index), tuple(free)).apply(simulation)
     while simulation.abandoned:
