@@ -37,7 +37,7 @@ REPAIR_US = 80_000_000
 """Time for a periodic resync to find a change of the kernel without a notification, plus one retry."""
 RENEWED_US = 60_000_000
 """An ephemeral host has a lease once it has been connected to all permanent hosts for this long."""
-EARLY_HOSTS_MAX, EARLY_PREFIX_MAX, EARLY_SNAPSHOTS = 8, 16, 5
+EARLY_HOSTS_MAX, EARLY_PREFIX_MAX, EARLY_SNAPSHOTS = 8, 16, LIMIT_US // LOOK_US
 """Where a host with the plugin leases its first slot unasked, and how long that may take."""
 STARTS = ("attach", "take", "create-endpoint", "join-network")
 """The kinds of request that precede a container's start."""

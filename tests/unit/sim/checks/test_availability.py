@@ -53,7 +53,7 @@ def test_missing_response_is_a_violation(action: Action, monkeypatch: pytest.Mon
 def test_host_with_the_plugin_must_have_leased_a_slot_before_the_partition(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(NetworkAddresses, "_may_lease_early", lambda _: False)
     network = SimulatedNetwork((replace(TWO[A], plugin=True), TWO[B]), universe="10.32.0.0/16")
-    network.wait(10_000)
+    network.wait(20_000)
     with pytest.raises(Violation, match="I27: "):
         attempt(network, Split((A,)), NEW)
 
