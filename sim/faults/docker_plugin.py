@@ -389,7 +389,6 @@ def _containers(simulation: Simulation, host: Host) -> dict[str, User]:
 
 def _delete_endpoint(simulation: Simulation, host: Host, user: User) -> None:
     simulation.expected.release_all(host.index, user.name)
-    simulation.world.end_netns(host, user.endpoint)
     _release(simulation, host, [user.endpoint], [] if user.network else [user.name])
     _report_exited(simulation, host)
 
@@ -409,6 +408,7 @@ def _report_exited(simulation: Simulation, host: Host) -> None:
 
 def _release(simulation: Simulation, host: Host, endpoints: list[str], holders: list[str]) -> None:
     for endpoint in endpoints:
+        simulation.world.end_netns(host, endpoint)
         simulation.world.apply(host, ContainerGone(endpoint))
     for holder in holders:
         if not simulation.expected.is_busy(host.index, holder):
