@@ -6,6 +6,7 @@ import errno
 import os
 import subprocess
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -110,7 +111,11 @@ def test_lost_host_fails_the_other_only_with_a_level(world: World) -> None:
 
 
 def test_host_whose_traffic_is_blocked_cannot_forward(world: World) -> None:
-    drop(world, "blocked", "meta l4proto udp", "tcp flags syn")
+    # Only the control connection is spared: a TCP stream from an earlier outage would still carry the traffic.
+    lines = (get(world.path(host), "/report")[1]["Router"]["Connections"] for host in "AB")
+    (address,) = (line["Address"] for line in chain(*lines) if line["State"] == "established" and not line["Outbound"])
+    port = address.rpartition(":")[2]
+    drop(world, "blocked", "meta l4proto udp", f"tcp dport 6783 tcp sport != {port}")
     eventually_equal(lambda: failures(world, "B"), ["forward"], timeout_s=SLOW_TIMEOUT_S)
     world.run("B", "nft", "delete table inet test_blocked")
     wait_until_healthy(world)
