@@ -138,7 +138,7 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
     assigned: OrderedSet[str] = OrderedSet()
     for host in members:
         for user in expected.users[host.index].values():
-            assigned.add_all(text for text in user.addresses if not (user.endpoint or is_managed(host, text)))
+            assigned.add_all(text for text in user.addresses if user.is_attached and not is_managed(host, text))
     for address in assigned:
         holders = [
             (host, item)
