@@ -141,7 +141,7 @@ def summary(plan: Plan, situation: Situation, request: Request) -> Iterator[str]
         yield f"{host}{' (this host)' if host == situation.me else ''}: {services}"
     if others := [host for host in hosts if host != situation.me]:
         command = shlex.join(("weave", "compose-up", *(["--force"] * request.is_forced), *plan.stored.placement))
-        yield f"On {listed(others)}, run this in a copy of the project's directory, unless you already have:"
+        yield f"On {listed(others)}, run this in a copy of the project {plan.stored.project}, unless you already have:"
         yield f"  {command}"
     connected = [host["NickName"] for host in situation.hosts if host["State"] != NOT_CONNECTED]
     if down := listed(host for host in others if host not in connected):

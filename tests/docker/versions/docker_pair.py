@@ -51,17 +51,11 @@ def docker_pair(kind: str, directory: Path, *options: str) -> Iterator[Pair]:
             host = unstarted_host(kind, home)
             host.name += f"h{number}"
             hosts.append(stack.enter_context(host))
-        link = f"link add eth0 netns {hosts[0].pid} type veth peer name eth0 netns {hosts[1].pid}"
-        subprocess.run(("ip", *link.split()), check=True)
+        _link(hosts[0], hosts[1])
 
         def launch(index: int) -> None:
             host = hosts[index]
-            host("sh", "-ec", f"ip addr add {ADDRESSES[index]}/30 dev eth0; ip link set eth0 up")
-            host("sh", "-ec", f"echo nameserver {EXTERNAL} >/run/resolv.conf")
-            host("mount", "--bind", "/run/resolv.conf", "/etc/resolv.conf")
-            for server in (EXTERNAL, PRIVATE):
-                host("ip", "addr", "add", server, "dev", "lo")
-                host.spawn("python3", "-c", DNS_SERVER, server, log=directory / "dns.log")
+            _serve_dns(host)
             name = f"--name=7e:00:00:00:00:0{index + 1}"
             host("weave", "launch", name, "--ipalloc-init=consensus=2", *options, ADDRESSES[1 - index])
             eventually_contains(lambda: host("weave", "status", "connections"), "established")
@@ -69,6 +63,17 @@ def docker_pair(kind: str, directory: Path, *options: str) -> Iterator[Pair]:
         with ThreadPoolExecutor(2) as pool:
             list(pool.map(launch, (0, 1)))
         yield hosts[0], hosts[1]
+
+
+def reboot(pair: Pair, index: int) -> None:
+    """Cut a host's power, and start its agent and Docker again."""
+    host = pair[index]
+    host("ip", "link", "delete", "eth0")
+    host.cut_power()
+    _link(*pair)
+    _serve_dns(host)
+    host("weave", "launch", "--resume")
+    host.start_docker()
 
 
 def remove_containers(pair: Pair) -> None:
@@ -86,3 +91,18 @@ def address_of(host: DockerHost, container: str, network: str = "weave") -> str:
     return host(
         "docker", "inspect", "-f", f'{{{{(index .NetworkSettings.Networks "{network}").IPAddress}}}}', container
     )
+
+
+def _link(first: DockerHost, second: DockerHost) -> None:
+    link = f"link add eth0 netns {first.pid} type veth peer name eth0 netns {second.pid}"
+    subprocess.run(("ip", *link.split()), check=True)
+    for host, address in zip((first, second), ADDRESSES, strict=True):
+        host("sh", "-ec", f"ip addr add {address}/30 dev eth0; ip link set eth0 up")
+
+
+def _serve_dns(host: DockerHost) -> None:
+    host("sh", "-ec", f"echo nameserver {EXTERNAL} >/run/resolv.conf")
+    host("mount", "--bind", "/run/resolv.conf", "/etc/resolv.conf")
+    for server in (EXTERNAL, PRIVATE):
+        host("ip", "addr", "add", server, "dev", "lo")
+        host.spawn("python3", "-c", DNS_SERVER, server, log=host._directory / "dns.log")

@@ -14,7 +14,14 @@ import pytest
 
 from tests.docker.versions.both_dockers import DOCKERS
 from tests.docker.versions.comparison.containers import DOCKER_SOCKET, running_containers
-from tests.docker.versions.comparison.deployment import LAYOUTS, SHARED_PREFIX, Projects, deploy, load
+from tests.docker.versions.comparison.deployment import (
+    LAYOUTS,
+    SHARED_PREFIX,
+    Projects,
+    deploy,
+    deploy_with_compose_up,
+    load,
+)
 from tests.docker.versions.comparison.differences import (
     DOCUMENTED,
     Difference,
@@ -71,7 +78,10 @@ def test_projects_on_two_hosts_differ_from_dockers_networks_only_as_documented(
     docker: str, layout: str, pair: Pair, projects: Projects, oracle: Answers
 ) -> None:
     remove_containers(pair)
-    deploy(projects, pair, LAYOUTS[layout])
+    if (docker, layout) == ("newest", "weavenet"):
+        deploy_with_compose_up(projects, pair)
+    else:
+        deploy(projects, pair, LAYOUTS[layout])
     containers = running_containers(pair)
     assert set(containers) == {question.subject for question in oracle if question.aspect == "listed"}
     rules = {name: rule for name, rule in DOCUMENTED.items() if {*rule.only} <= {docker, layout}}

@@ -15,23 +15,16 @@ import pytest
 from tests.docker.versions.both_dockers import DOCKERS
 from tests.docker.versions.docker_pair import Pair, docker_pair, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
-from tests.support import debian_root
+from tests.support.applications import applications_image
 from tests.support.docker_host import DockerHost, eventually
-from tests.support.download_cache import UnavailableError
 from tests.support.waiting import eventually_equal
 
 FILES, DIRECTORY = Path(__file__).with_name("compose"), "/run/compose"
-UNUSED = ("libLLVM*", "libz3*", "bitcode", "perl*", "libperl*", "gconv", "i18n")
-"""Large parts of the packages that are left out of the image."""
 
 
 @pytest.fixture(scope="module", params=DOCKERS)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    try:
-        root = debian_root.applications()
-    except UnavailableError as error:
-        pytest.skip(f"NO COMPOSE FILE IS TESTED: {error}")
-    image = subprocess.check_output(("tar", "-cC", root, *(f"--exclude={name}" for name in UNUSED), "."))
+    image = applications_image()
     files = subprocess.check_output(("tar", "-cC", FILES, "."))
     with docker_pair(request.param, tmp_path_factory.mktemp("compose")) as pair:
         for host in pair:

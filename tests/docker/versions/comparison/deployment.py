@@ -20,6 +20,7 @@ from typing import Any
 
 import yaml
 
+from tests.docker.versions.docker_pair import Pair, reboot
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 
@@ -33,7 +34,7 @@ KEPT = (
     *("container_name", "dns", "domainname", "expose", "hostname", "labels", "links", "network_mode", "networks"),
     *("ports", "profiles", "x-host", "x-state"),
 )
-DIRECTORY = "/run/comparison"
+DIRECTORY = "/var/lib/comparison"
 PROJECT, SERVICE = "com.docker.compose.project", "com.docker.compose.service"
 SHARED_PREFIX = "traefik."
 
@@ -103,6 +104,36 @@ def deploy(projects: Projects, hosts: Sequence[DockerHost], layout: Layout | Non
 
     with ThreadPoolExecutor(len(hosts)) as pool:
         list(pool.map(deploy_on, range(len(hosts))))
+    _settle(projects, hosts)
+
+
+def deploy_with_compose_up(projects: Projects, pair: Pair) -> None:
+    """Do the same with `weave compose-up`, then reboot a host, and update both as users do."""
+
+    def deploy_on(index: int) -> None:
+        for number, (project, file) in enumerate(projects.items()):
+            scales = [{name: _placement(file, name, at, 2)["scale"] for name in file["services"]} for at in (0, 1)]
+            words = [f"{pair[at].name}={','.join(filter(scales[at].get, scales[at]))}" for at in (0, 1)]
+            # A network with a fixed subnet stays a bridge.
+            local = (key for key, network in file["networks"].items() if network.get("x-local"))
+            networks = {
+                key: {"ipam": {"config": [{"subnet": f"10.{100 + at}.{number}.0/24"}]}} for at, key in enumerate(local)
+            }
+            services = {name: {"scale": scale} for name, scale in scales[index].items() if scale}
+            _write(pair[index], f"{project}/compose", file)
+            _write(pair[index], f"{project}/compose.override", {"services": services, "networks": networks})
+            pair[index]("env", "-C", f"{DIRECTORY}/{project}", "weave", "compose-up", *words, pair[0].name)
+
+    with ThreadPoolExecutor(2) as pool:
+        list(pool.map(deploy_on, (0, 1)))
+    reboot(pair, 1)
+    for host in pair:
+        for project in projects:
+            host("env", "-C", f"{DIRECTORY}/{project}", "docker", "compose", "up", "-d")
+    _settle(projects, pair)
+
+
+def _settle(projects: Projects, hosts: Sequence[DockerHost]) -> None:
     for host in hosts:
         for state, command in (("stopped", ("stop",)), ("removed", ("rm", "-f"))):
             if containers := list(_in_state(projects, host, state)):
@@ -146,7 +177,7 @@ def _first_host(file: Json, name: str) -> int:
 
 def _write(host: DockerHost, name: str, content: Json) -> str:
     path = f"{DIRECTORY}/{name}.yaml"
-    host("sh", "-ec", f'mkdir -p {DIRECTORY}; cat >"$0"', path, data=json.dumps(content).encode())
+    host("sh", "-ec", 'mkdir -p "${0%/*}"; cat >"$0"', path, data=json.dumps(content).encode())
     return path
 
 
