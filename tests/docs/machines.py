@@ -17,8 +17,12 @@ from contextlib import contextmanager
 from itertools import combinations
 from pathlib import Path
 
+import pytest
+
 from adapters.command.lab.hosts import Lab
+from tests.support import debian_root
 from tests.support.busybox import busybox_image
+from tests.support.download_cache import UnavailableError
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.machine import Machine
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -27,8 +31,8 @@ from tests.support.waiting import eventually
 HOSTS = ("host1", "host2", "host3")
 MOUNTS = """
 mount -t overlay overlay -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
-mkdir -p /var/lib/docker /var/lib/weave /srv
-for path in /run /srv /var/lib/weave /var/tmp; do mount -t tmpfs tmpfs "$path"; done
+mkdir -p /var/lib/docker /var/lib/weave /var/lib/weave-compose /srv
+for path in /run /srv /var/lib/weave /var/lib/weave-compose /var/tmp; do mount -t tmpfs tmpfs "$path"; done
 mkdir -p /run/lock /run/netns
 mount --bind "$1/docker" /var/lib/docker
 hostname "$2"
@@ -42,9 +46,15 @@ SETTLED = """settled() {
 }
 """
 """A shell function for `first` comments. It waits for the network, which is up by the time a human reader moves on."""
-COMPOSE = """docker() { if [ "$1" = compose ]; then shift; docker-compose "$@"; else command docker "$@"; fi; }
+COMPOSE = """docker() {
+    case "$1 $2" in
+    "compose pull") docker-compose pull --ignore-pull-failures ;;
+    "compose "*) shift; docker-compose "$@" ;;
+    *) command docker "$@" ;;
+    esac
+}
 """
-"""A shell function, because Debian 12 has Compose only as a separate program."""
+"""A shell function, because Debian 12 has Compose only as a separate program, and the hosts reach no registry."""
 SILENCE = """table ip silence {
     chain inbound { type filter hook prerouting priority -400; ip saddr { OTHERS } drop; }
     chain outbound { type filter hook postrouting priority 400; ip daddr { OTHERS } drop; }
@@ -156,6 +166,13 @@ class Shell:
     def __exit__(self, *_: object) -> None:
         self._process.kill()
         self._process.wait()
+
+    def need_compose(self) -> None:
+        """Use the oldest Compose that `weave compose-up` supports, or skip the test."""
+        try:
+            self.run(f"PATH={debian_root.compose().parent}:$PATH")
+        except UnavailableError as error:
+            pytest.skip(f"THE EXAMPLES WITH COMPOSE ARE NOT TESTED: {error}")
 
     def run_on_terminal(self, text: str) -> str:
         """Run commands in a subshell that has a terminal, and return their output."""

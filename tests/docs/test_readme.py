@@ -19,7 +19,9 @@ def test_readme_leads_to_an_isolated_compose_stack_on_two_hosts(tmp_path: Path) 
         shells = {host: stack.enter_context(Shell(machines.command(host))) for host in ("host1", "host2")}
         for host in shells:
             machines.need_docker(host)
+            shells[host].need_compose()
         run_page(ROOT / "README.md", shells)
+        shells["host2"].run("docker compose up -d")
         assert shells["host2"].run("docker ps --format '{{.Image}}'") == "nginx:alpine"
         database = shells["host2"].run("weave dns-lookup --project shop db")
         assert "100% packet loss" in shells["host2"].run(
