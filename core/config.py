@@ -156,7 +156,7 @@ class Config:
     """The host key of the issuer of this host's invitation; empty without an invitation."""
     access_list: SavedAccessList = field(default_factory=SavedAccessList)
     """What the last agent has saved with `SaveAccessList`."""
-    network_range: str = field(default=NETWORK_RANGE, repr=False)
+    network_range: str = NETWORK_RANGE
     """The IPv4 CIDR from which named networks get their subnets, which is the same on every host (`core.networks`)."""
     has_plugin: bool = False
     """The Docker plugin offers the driver for named networks. The default applies to recordings of earlier versions."""

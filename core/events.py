@@ -40,9 +40,9 @@ class LinkUp:
     """The public ID of the secret that both ends now share. It reveals nothing about the secret."""
     is_sealed: bool = False
     """The connection is encrypted, and both ends have proved that they know the password."""
-    local: str = field(default="", repr=False)
+    local: str = ""
     """This host's IP address on the connection; empty if it is not known."""
-    by_old_password: bool = field(default=False, repr=False)
+    by_old_password: bool = False
     """This host has two passwords, and the handshake used the old one."""
     credentials: Credentials = field(default_factory=Credentials, repr=False)
     """The keys that the peer has proved to have in the handshake."""
@@ -56,7 +56,7 @@ class DialFailed:
     """As given in `Dial`."""
     reason: str
     """The error from the operating system or the resolver."""
-    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
+    code: Problem = field(default=Problem.UNKNOWN, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class LinkDown:
 
     link: LinkId
     reason: str
-    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
+    code: Problem = field(default=Problem.UNKNOWN, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class PathDown:
     transport: str
     """`fastdp`, `sleeve` or `stream`; `prober` if the process that probes has ended or hangs."""
     why: str
-    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
+    code: Problem = field(default=Problem.UNKNOWN, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,9 +174,9 @@ class AttachRequested:
     """A user requested it, so a Docker container gets the addresses again when it restarts."""
     settings: InterfaceRecord | None = None
     """The interface's routes, MTU and bandwidth limits; None for the defaults."""
-    network: str = field(default="", repr=False, kw_only=True)
+    network: str = field(default="", kw_only=True)
     """The name of a Docker network that spans hosts by name, in which this host chooses the address."""
-    position: int = field(default=0, repr=False, kw_only=True)
+    position: int = field(default=0, kw_only=True)
     """Which of this host's addresses in `network` it prefers, counted from 1; 0 for any."""
     workload: SetWorkload | None = None
     """The workload metadata, which is published before the interface comes up because policies depend on it. Its own
@@ -318,7 +318,7 @@ class UnderlayChanged:
     """The host's underlay addresses as CIDRs, ascending."""
     mtu_max: int
     """The largest MTU of containers that fits the links to all neighbours; 0 without neighbours."""
-    mtus_max: tuple[int, ...] = field(default=(), repr=False)
+    mtus_max: tuple[int, ...] = ()
     """For each address, the largest MTU of containers that fits its link."""
 
 
@@ -562,9 +562,9 @@ class NameLookup:
 
     name: str
     """Absolute, or relative to the weave domain."""
-    only_ready: bool = field(default=False, repr=False)
+    only_ready: bool = False
     """Return no address unless a container with that name is ready."""
-    project: str = field(default="", repr=False)
+    project: str = ""
     """Return only the containers of this Compose project; empty for all."""
 
 
@@ -695,9 +695,9 @@ class RevokeHost:
     """Its peer name or nickname."""
     keeps_invitation: bool = False
     """Do not cancel the reusable invitation with which it joined."""
-    force: bool = field(default=False, repr=False)
+    force: bool = False
     """Revoke the key even if another host has it too."""
-    acknowledges: bool = field(default=False, repr=False)
+    acknowledges: bool = False
     """Revoke nothing, but clear the alarm about what the host has changed since its revocation."""
 
 

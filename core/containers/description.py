@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 STOPPED, STARTING, READY, UNHEALTHY, PAUSED, STOPPING = (
     "stopped",
@@ -40,7 +40,7 @@ class Endpoint:
     """The network is ours, and its containers get a DNS relay."""
     netns: str = ""
     """The path of the container's network namespace, if it has a relay. The namespace may not exist yet."""
-    is_named: bool = field(default=False, repr=False)
+    is_named: bool = False
     """The network spans hosts by its name (`core.networks`)."""
 
 
@@ -126,9 +126,9 @@ class RelaySettings:
     dns_servers: tuple[str, ...]
     private_names: tuple[tuple[str, tuple[str, ...]], ...]
     """The names on its other Docker networks and of its links, in lower case, with their current addresses."""
-    networks: tuple[str, ...] = field(default=(), repr=False)
+    networks: tuple[str, ...] = ()
     """The names of those of these networks that span hosts by name, ascending."""
-    is_only_on_named: bool = field(default=False, repr=False)
+    is_only_on_named: bool = False
     """It has no other network with a relay."""
 
 

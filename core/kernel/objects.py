@@ -224,7 +224,7 @@ class OverlayFirewall:
     """The VXLAN port."""
     is_intact: bool = True
     """All rules are present. Always True in the desired state."""
-    first_trusted: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    first_trusted: tuple[str, ...] = field(default=(), compare=False)
     """Addresses whose `PlaintextPeer` is created in the same transaction as the rules, so that their traffic is not
     interrupted."""
 

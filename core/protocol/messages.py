@@ -7,7 +7,7 @@ digests differ, `Buckets` narrows down the difference, and a `Have` for the diff
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from core.types import Address, PeerName
 from crdt.fact import Delta, Origin
@@ -45,7 +45,7 @@ class Hello:
     encrypted."""
     esp: bool = False
     """The sender's kernel can encrypt VXLAN."""
-    addresses: str = field(default="", repr=False)
+    addresses: str = ""
     """The IP addresses of the dialler and of the acceptor as the sender sees them, with a space between. Empty on an
     unencrypted connection, and from versions up to 0.4.0."""
 
@@ -60,7 +60,7 @@ class Heartbeat:
     """The ID of the probe that this responds to, or 0 for none."""
     is_unprobed: bool = False
     """The sender's prober is not running, so missing probes do not indicate a failure. Older versions ignore this."""
-    need: str = field(default="", repr=False)
+    need: str = ""
     """The sender's new purpose for the connection, one of `NEEDS`, or empty for no change. It is initially `LINK`."""
 
 
@@ -122,7 +122,7 @@ class SpaceAsk:
     """The whole range is required, to claim a specific address."""
     ring: str = ""
     """The sender's ring ID, or empty if it is not specified."""
-    is_ephemeral: bool = field(default=False, repr=False)
+    is_ephemeral: bool = False
     """The sender was launched with `--ephemeral`. Older versions ignore this, and do not relay it."""
 
 

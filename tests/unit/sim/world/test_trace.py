@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import fields, is_dataclass
+
+from core import effects, events
+from core.containers import description
+from core.protocol import messages
 from core.protocol.messages import Deltas
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
+from sim import actions
 from sim.world.trace import TAIL_LINES, Trace, message_text
 
 
@@ -28,3 +34,9 @@ def test_large_message_is_shown_as_a_fingerprint_of_its_content() -> None:
     one, other = (message_text(Deltas((stream.delta(0),))) for stream in streams)
     assert one != other
     assert len(one) < 80
+
+
+def test_traces_hide_no_field_but_credentials() -> None:
+    kinds = (kind for module in (events, effects, messages, description, actions) for kind in vars(module).values())
+    hidden = {field.name for kind in kinds if is_dataclass(kind) for field in fields(kind) if not field.repr}
+    assert hidden == {"credentials"}
