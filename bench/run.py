@@ -39,6 +39,7 @@ from bench.figures import (
     without_coalescing,
     without_filters,
 )
+from bench.health import health_figures
 from bench.kernel_encryption import kernel_encryption
 from bench.multicast import multicast_figures
 from bench.named_networks import named_networks_figures
@@ -97,6 +98,8 @@ def main() -> int:
     agent.update(discovery_figures())
     print("Multicast", flush=True)
     agent.update(multicast_figures())
+    print("Health endpoint", flush=True)
+    agent.update(health_figures())
     print("Web UI", flush=True)
     agent.update(page_figures())
     print("Control plane", flush=True)

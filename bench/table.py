@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from bench.cni import cni_lines
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
+from bench.health import health_line
 from bench.multicast import multicast_lines
 from bench.named_networks import named_networks_line
 from bench.names import names_lines
@@ -70,6 +71,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         discovery_line(agent),
         *multicast_lines(agent),
         *policies_lines(agent),
+        health_line(agent),
         page_line(agent),
     ]
     return "\n".join(lines)
