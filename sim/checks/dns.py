@@ -172,9 +172,9 @@ def _wrong_responses(simulation: Simulation, hosts: list[Host]) -> Iterator[str]
         served, querier = ServedNames(host.config, host.served, ()), Querier(client)
         for name, by_network in names.items():
             rule, members, _ = served.resolve(name, querier)
-            is_right = (
-                any(it.address in by_network[network] for it in members) if network in by_network else not members
-            )
+            # A manual record or an attached container may have the same name.
+            resolved = [other for other, owned in by_network.items() if any(it.address in owned for it in members)]
+            is_right = network in resolved if network in by_network else not resolved
             if not is_right and rule is not Rule.PRIVATE:
                 found = [address_text(Address(int.from_bytes(it.address))) for it in members]
                 yield f"{client.name} on {host.name} and {network} resolves {name} to {found} by the rule {rule.name}"
