@@ -95,7 +95,7 @@ class NetworkAddresses(Component):
     def wait_for(self, key: str, network: str, callback: Callback, position: int = 0) -> None:
         """Call back once with an address or an error, now or later. The callback must write the attachment."""
         self._claims.refresh()
-        if problem := self._unusable_reason(network):
+        if problem := self._unusable_reason() or self._overlap_reason(network):
             callback(problem)
             return
         position = position if 0 < position <= POSITION_MAX else 0
@@ -146,13 +146,17 @@ class NetworkAddresses(Component):
     def _is_due(self, request: _Request) -> bool:
         return self._context.at.mono_ms >= request.since_ms + PATIENCE_MS
 
-    def _unusable_reason(self, network: str) -> str:
-        universe, whole = self._context.config.universe, self._claims.range
+    def _unusable_reason(self) -> str:
+        universe = self._context.config.universe
         if universe is None or self._block is None:
             return (
                 f"the driver weavenet needs an IPv4 --ipalloc-range of /{RANGE_PREFIX_MAX} or larger, but this host "
                 f"has {universe or 'none'}: change it on all hosts with 'weave set --ipalloc-range'"
             )
+        return ""
+
+    def _overlap_reason(self, network: str) -> str:
+        universe, whole = self._context.config.universe, self._claims.range
         if self._overlaps_ring(whole) and not self._claims.has_network(network):
             return f"--network-range {whole} overlaps --ipalloc-range {universe}: {SAME_RANGE}, outside of it"
         return ""
