@@ -12,7 +12,7 @@ from core.health.problems import Problem
 from core.ipam.slots import SLOT_SIZE, SLOTS_MAX
 from core.networks.claims import candidates
 from core.types import address_text, subnet_of
-from sim.actions import Attach, CutPower, Expose, Heal, Kill, RemovePeers, Split, Start
+from sim.actions import Attach, CutPower, Expose, Heal, Kill, RemovePeers, SetNetworkRange, Split, Start
 from tests.sim.named_networks import COLLIDING, PROXY, SHOP, Network
 from tests.unit.sim.watched import THREE, A, B, C
 
@@ -188,9 +188,10 @@ def test_the_limit_of_slots_is_refused_with_the_remedy() -> None:
     assert "weave rmpeer" in network.refusal(A)
 
 
-def test_the_limit_of_networks_is_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("core.networks.claims.subnet_of", lambda _: subnet_of("10.48.0.0/22"))
+def test_the_limit_of_networks_is_refused_with_the_remedy() -> None:
     network = Network()
+    network.perform(SetNetworkRange(A, "10.48.0.0/22"))
+    network.wait(5_000)
     network.start(A, SHOP)
     network.start(A, PROXY)
     assert "no free subnet for the network proxy" in network.refusal(A)
