@@ -161,8 +161,9 @@ class Gossip(Component):
         # Comparisons so far left out the incarnation that has just ended.
         self._to_catch_up.clear()
         self._comparing.clear()
+        # A digest would tell only the neighbour whether it has caught up.
         for link in self._neighbours:
-            self._context.emit(Send(link, Digest(self._context.store.digest.root)))
+            self._context.emit(Send(link, Buckets(self._context.store.digest.buckets, True)))
 
     def timer(self, name: str) -> None:
         if name == ANNOUNCE:
