@@ -18,7 +18,7 @@ from tests.docs.examples import Example, examples
 from tests.docs.machines import HOSTS, Machines, Shell
 
 PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
-WITH_OWN_TESTS = ("compose.md", "home-and-server.md", "multicast.md", "reverse-proxy.md")
+WITH_OWN_TESTS = ("compose.md", "home-and-server.md", "multicast.md", "partition.md", "reverse-proxy.md")
 """Like README, these pages need further programs, and have test files of their own."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
@@ -54,7 +54,6 @@ def test_documentation_examples_run_and_print_the_documented_output(page: Path, 
         shells = {}
         if _is_used(CHECKOUT, blocks):
             shells[CHECKOUT] = stack.enter_context(Shell(PRIVATE, ROOT))
-            stack.callback(shells[CHECKOUT].run, "weave lab down", is_strict=False)
         for host in HOSTS:
             if not _is_used(host, blocks):
                 continue
