@@ -26,6 +26,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
+from bench.compose_up import compose_up_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
 from bench.discovery import discovery_figures
 from bench.docker_dns import docker_dns_figures
@@ -94,6 +95,7 @@ def main() -> int:
     agent.update(docker_dns_figures())
     print("Named networks", flush=True)
     agent.update(named_networks_figures())
+    agent.update(compose_up_figures())
     print("Discovery socket", flush=True)
     agent.update(discovery_figures())
     print("Multicast", flush=True)

@@ -9,6 +9,7 @@ import statistics
 from collections.abc import Sequence
 
 from bench.cni import cni_lines
+from bench.compose_up import compose_up_line
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
 from bench.health import health_line
@@ -68,6 +69,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *names_lines(agent),
         *docker_dns_lines(agent),
         named_networks_line(agent),
+        compose_up_line(agent),
         discovery_line(agent),
         *multicast_lines(agent),
         *policies_lines(agent),
