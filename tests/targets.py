@@ -113,6 +113,7 @@ OLDER_VERSIONS = {
 """The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
 
 LONG = (
+    "tests/docker/versions/test_compose_up.py",
     "tests/chaos/test_fixed_seeds.py",
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
