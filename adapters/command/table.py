@@ -98,18 +98,24 @@ _COMMON = {
     ),
     "why": Command(
         "adapters.command.status:why",
-        "Explain an address, name, host, container, service or policy verdict",
-        ("[-v] [--json] <address> | <name> | <peer> | <container> | <service>", "<container> <target>:<port>[/udp]"),
+        "Explain an address, name, host, container, project or connection",
+        (
+            "[-v] [--json] <address> | <name> | <peer> | <container> | <service> | <project> | <network>",
+            "<container> <target>:<port>[/udp]",
+        ),
         "weave why 10.32.0.7",
         {"-v, --verbose": "show the whole history, with the facts behind each step (the default in a pipe)", **_JSON},
-        "With two arguments, show whether network policies allow that connection.",
+        "With two arguments, follow that connection and name the first obstacle.",
     ),
     "stop": Command(
         "adapters.command.lifecycle:stop",
-        "Stop the agent; containers stay connected",
+        "Stop the agent; containers keep running",
         ("",),
         "weave stop",
-        details="The kernel keeps forwarding packets. 'weave launch --resume' starts the agent with its saved options.",
+        details=(
+            "DNS and traffic on the sleeve stop at once, and other traffic between hosts after about a minute.\n"
+            "'weave launch --resume' starts the agent with its saved options."
+        ),
         traits=Trait.ROOT,
     ),
 }
@@ -533,8 +539,12 @@ _SCRIPTS = {
     "lab": Command(
         "adapters.command.lab.command:main",
         "Run a network of several hosts on this machine",
-        ("up <file> | down | exec <host> -- <command> | launch <host> | cut <a> <b> | heal <a> <b> | status",),
-        "weave lab up docs/tutorial/first-network.toml",
+        (
+            "up [--docker] [--project <dir>] [--force] <file> | <host>...",
+            "exec <host> -- <command> | load [<image>...] | forward <host> [<port>] | status | down",
+            "cut <a> [<b>] | heal <a> [<b>] | launch <host> | power-off <host> | boot <host>",
+        ),
+        "weave lab up --docker --project . vps home1 home2",
         traits=Trait.TOKEN | Trait.VERBATIM | Trait.OWN_HELP,
     ),
     "sim": Command(

@@ -284,7 +284,7 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--http-names", metavar="NAME,…", default="", help=about)
     about = f"address for status, report and metrics, empty to disable ({STATUS_ADDRESS})"
     add("--status-addr", metavar="HOST:PORT", help=about)
-    about = "address that serves only metrics, for remote scraping (none)"
+    about = "address that serves only metrics and health, for remote monitoring (none)"
     add("--metrics-addr", metavar="HOST:PORT", default="", help=about)
     about = f"directory of the journal and the saved configuration ({DATA_DIRECTORY}, or WEAVE_DATA_DIR)"
     add("--data-dir", metavar="DIR", help=about)
