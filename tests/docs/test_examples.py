@@ -22,8 +22,6 @@ WITH_OWN_TESTS = ("compose.md", "home-and-server.md", "multicast.md", "partition
 """Like README, these pages need further programs, and have test files of their own."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
-PRIVATE = ("unshare", "--mount", "sh", "-c", "mount -t tmpfs tmpfs /run; mkdir -p /run/netns; exec bash")
-"""A shell with a private /run, so that its labs are isolated from all others."""
 
 
 @pytest.fixture(scope="module")
@@ -53,7 +51,7 @@ def test_documentation_examples_run_and_print_the_documented_output(page: Path, 
     with ExitStack() as stack:
         shells = {}
         if _is_used(CHECKOUT, blocks):
-            shells[CHECKOUT] = stack.enter_context(Shell(PRIVATE, ROOT))
+            shells[CHECKOUT] = stack.enter_context(Shell(("bash",), ROOT))
         for host in HOSTS:
             if not _is_used(host, blocks):
                 continue
