@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-BUILD_TIMEOUT_S = 300.0
-"""Allows for about 20 MB of downloads if the cache is empty."""
+BUILD_TIMEOUT_S = 900.0
+"""Allows for about 20 MB of downloads if the cache is empty, and for a slow, busy machine."""
 
 
 @functools.cache
