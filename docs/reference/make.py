@@ -29,7 +29,7 @@ ENVIRONMENT = {
 }
 WITHOUT_ROOT = (
     "Without root, `status`, `ls`, `ps`, `report`, `dns-lookup`, `service ls`, `policy ls`, `policy drops` and `why`\n"
-    "with two containers use the agent's read-only HTTP port. For scripts, see [Stable interfaces](stability.md)."
+    "use the agent's read-only HTTP port. For scripts, see [Stable interfaces](stability.md)."
 )
 SHELLS = """\
 | To install | Run |
