@@ -74,4 +74,4 @@ def test_any_user_can_read_the_status_and_the_lists(newest: DockerHost) -> None:
     assert "Service: router" in newest(*user, "weave", "status")
     assert "(this host, " in newest(*user, "weave", "ls")
     assert newest(*user, "weave", "ps").startswith("weave:expose ")
-    assert "is for root only" in newest.try_run(*user, "weave", "why", "10.32.0.1").stderr
+    assert "10.32.0.1" in newest(*user, "weave", "why", "10.32.0.1")
