@@ -1,6 +1,7 @@
 """Tests that scripts read what they read in version 0.7.0, whose output for the same network is recorded in a file.
 
-Never record that file again. JSON may gain fields, and advice may be reworded (`docs/reference/stability.md`).
+Never record that file again. JSON may gain fields, `weave status` may gain lines, and advice may be reworded
+(`docs/reference/stability.md`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,8 @@ from tests.unit.adapters.command.served_network import Weave
 TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8")
 CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
 """Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
+ADDED = re.compile(r"^ +Service: warnings\n( +Warning: .*\n)+\n", re.M)
+"""A block of `weave status` that this network did not have then."""
 RECORDED = {
     command: (int(status), out)
     for command, out, status in re.findall(r"^\$ weave ([^\n]*)\n(.*?)\[exit status (\d)\]$", TRANSCRIPT, re.M | re.S)
@@ -44,7 +47,7 @@ def test_piped_output_and_exit_status_are_those_of_version_0_7_0(weave: Weave, c
         expected = json.loads(without_advice(old))
         assert without_additions(json.loads(without_advice(new)), expected) == expected
     else:
-        assert without_advice(new) == without_advice(old)
+        assert without_advice(ADDED.sub("", new)) == without_advice(old)
 
 
 @pytest.mark.parametrize("command", ["ls --json", "status --json", "why --json web"])
