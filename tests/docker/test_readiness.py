@@ -104,7 +104,7 @@ def test_doctor_reports_a_service_with_a_named_volume_on_two_hosts(hosts: Hosts)
     labels = "-l com.docker.compose.project=shop -l com.docker.compose.service"
     for shell in hosts:
         shell.run(f"docker run -d --net=weave {labels}=db -v data:/data {SERVE}")
-        shell.run(f"docker run -d --net=weave {labels}=web -v /cache {SERVE}")
+        shell.run(f"docker run -d --net=weave {labels}=web --tmpfs /cache {SERVE}")
     report = eventually_contains(lambda: hosts[0].run("weave doctor || :"), "service db of the Compose project shop")
     assert "service web" not in report
 
