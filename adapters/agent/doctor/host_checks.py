@@ -235,7 +235,7 @@ def check_pod_network(directory: Path) -> Finding:
 
 def _dns(settings: Settings) -> Iterator[Finding]:
     file = settings.dns_server.resolv_conf
-    if (settings.runtime / MARKER).exists() and not os.path.exists(file):
+    if os.path.exists(settings.runtime / MARKER) and not os.path.exists(file):
         # The agent's container has the host's files under this prefix.
         file = file.removeprefix("/host")
     try:
