@@ -65,6 +65,9 @@ class Network(Protocol):
     def reachable(self, peer: PeerName) -> bool:
         """Return whether messages can reach a peer."""
 
+    def has_session(self, peer: PeerName) -> bool:
+        """Return whether a peer is connected directly. A link is held for a while without a session."""
+
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         """Send a message to any peer, through relays if necessary; return False if there is no route."""
 
@@ -90,6 +93,9 @@ class FixedNetwork:
 
     def reachable(self, peer: PeerName) -> bool:
         return peer in self.reached
+
+    def has_session(self, peer: PeerName) -> bool:
+        return False
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         return False

@@ -41,9 +41,8 @@ from core.dns.status import NameStatus
 from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.facts.causes import Mark
-from core.facts.keys import attachment_key
+from core.facts.keys import attachment_key, read_link_key
 from core.facts.types import AttachmentRecord, LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
-from core.mesh.routing.stalled_neighbours import DISCONNECTED
 from core.ordered_set import OrderedSet
 from core.types import V4_MAPPED, Address, PeerName
 
@@ -218,8 +217,8 @@ class Zone(Component):
             return False
         # A neighbour counts as connected only when its end of the link is published, which can follow its records.
         # A link that is held without a connection brings no records.
-        links = context.facts.of(context.me, LinkRecord)
-        return len(self.connected) > 1 or all(link.silence == DISCONNECTED for _, link in links)
+        neighbours = (read_link_key(key) for key, _ in context.facts.of(context.me, LinkRecord))
+        return len(self.connected) > 1 or not any(map(context.network.has_session, neighbours))
 
     def _has_copied_records(self) -> bool:
         """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""

@@ -194,6 +194,10 @@ class Mesh(Component):
         """Return whether messages can reach a peer."""
         return self.topology.reachable(peer)
 
+    def has_session(self, peer: PeerName) -> bool:
+        """Return whether a peer is connected directly."""
+        return peer in self.sessions.links
+
     @property
     def reached(self) -> frozenset[PeerName]:
         """The peers that messages can reach, this host included. A new object after each change."""
