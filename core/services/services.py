@@ -34,7 +34,7 @@ from core.types import NOBODY, PeerName, cidr_of, subnet_of
 
 TIMER = "services"
 AGAIN_MS = 2_000
-"""The delay before a failed request for an overlay address is retried."""
+"""The delay before a failed request to add or remove an overlay address is retried."""
 FORMER_MS = 30_000
 """How long a service keeps forwarding to its former targets while no new target is healthy."""
 
@@ -107,7 +107,7 @@ class Services(Component):
             return
         self._seen, self._reached_peers = state, reached
         takes_part, self._takes_part = self._takes_part, bool(self._registry.all())
-        if not takes_part and not self._takes_part:
+        if not (takes_part or self._takes_part or facts.of(self._context.me, ClosedRecord)):
             return
         for record in self._registry.superseded():
             self.commands.forget(record)
@@ -189,6 +189,7 @@ class Services(Component):
             unused = tuple(text for text in cidrs if str(cidr_of(text).subnet) in closed)
             if unused:
                 self._attachments.detach(DetachRequested(NOBODY, *EXPOSED, unused))
+                context.timer(TIMER, AGAIN_MS)
             return
         subnets = dict.fromkeys(map(str, context.config.subnets))
         subnets.update(

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from core.dns.records import EXPORTED, IMPORTED
 from core.effects import CheckEndpoints
 from core.events import (
+    CommandReceived,
     ServiceBind,
     ServiceRemove,
     ServiceSet,
@@ -15,7 +18,8 @@ from core.ipam.address_range import universe_of
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Op, OpResult
 from core.services.health_checks import Check
-from core.types import address_of, cidr_of
+from core.services.services import TIMER
+from core.types import RequestId, address_of, cidr_of
 from crdt.fact import Origin
 from tests.unit.core.busy_host import BusyHost
 from tests.unit.core.playbook import LOW, ME, config
@@ -48,6 +52,20 @@ def test_exporting_host_gets_a_bridge_address_without_being_exposed() -> None:
     assert [item.cidr for item in host.kernel.observe() if isinstance(item, BridgeAddress)] == ["10.32.0.1/24"]
     host.run_command(ServiceRemove("web"))
     assert host.nat_rules() is None
+
+
+@pytest.mark.parametrize("has_ring", [False, True])
+def test_bridge_address_is_released_if_the_service_is_removed_before_the_kernel_has_it(has_ring: bool) -> None:
+    host = Host()
+    if has_ring:
+        host.attach("c1")
+    commands = (export("web", "80"), ServiceRemove("web"))
+    events = (CommandReceived(RequestId(number), command) for number, command in enumerate(commands, 1))
+    host.process([effect for event in events for effect in host.book.happens(event)])
+    host.settle()
+    host.process(host.book.fire_timer(TIMER))
+    host.settle()
+    assert not [item for item in host.kernel.observe() if isinstance(item, BridgeAddress | NatRules)]
 
 
 def test_import_listens_on_the_bridge_address_and_forwards_to_external_targets() -> None:
