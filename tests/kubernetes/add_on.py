@@ -158,10 +158,11 @@ class NetworkedCluster(Cluster):
     def restart_sandbox(self, pod: Pod) -> Pod:
         """Kill all processes of a pod, wait until kubelet has recreated its sandbox, and return the updated pod."""
         node = self.nodes[pod.node]
-        network = os.stat(pod.namespace).st_ino
+        network, killed = os.stat(pod.namespace).st_ino, []
         for process in Path(f"/proc/{node.pid}/root/proc").glob("[0-9]*"):
             try:
                 if os.stat(process / "ns/net").st_ino == network:
+                    killed.append(f"{process}/ns/net")
                     node.run("kill", f"-{signal.SIGKILL.value}", process.name, is_sure=False)
             except OSError:
                 continue
@@ -169,7 +170,8 @@ class NetworkedCluster(Cluster):
 
         def has_restarted() -> bool:
             namespace = namespace_of(node, pod.name)
-            if not namespace or os.stat(namespace).st_ino == network:
+            # The kernel reuses the inode number of a namespace, so only the process tells the new sandbox from the old.
+            if not namespace or namespace in killed:
                 return False
             restarted[:] = [replace(pod, namespace=namespace, ip=_address(namespace))]
             return True
