@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import faulthandler
 import gc
+import sys
 
 import hypothesis
 import pytest
@@ -20,6 +22,8 @@ hypothesis.settings.load_profile("weave")
 # With the default threshold, Python scans the ten thousand collected tests over and over.
 gc.set_threshold(50_000)
 
+EXIT_TIMEOUT_S = 60
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--target", choices=tuple(TARGETS), help="run only the tests of this make target")
@@ -27,6 +31,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure() -> None:
     other_docker.put_on_path()
+
+
+def pytest_unconfigure() -> None:
+    """Python waits for any thread that a failed test has left running. Print its stack, and exit with 1 instead."""
+    faulthandler.dump_traceback_later(EXIT_TIMEOUT_S, exit=True, file=sys.__stderr__)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

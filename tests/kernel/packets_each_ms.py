@@ -36,7 +36,7 @@ class Pings:
         self._socket.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, BUFFER_SIZE)
         self._socket.setblocking(False)
         self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run)
+        self._thread = threading.Thread(target=self._run, daemon=True)
         self.sent = 0
         self.unanswered: set[int] = set()
         """The sequence numbers of the requests that have no reply yet."""

@@ -435,19 +435,19 @@ def test_agent_and_pod_restarts_work_while_the_api_server_is_down(
     network: NetworkedCluster, pods: dict[str, Pod]
 ) -> None:
     service_ip = network.address_of_service("c")
+    pings = Pings(pods["a"].namespace, pods["c"].ip)
     network.head.stop("kube-apiserver")
+    pings.begin()
     try:
-        pings = Pings(pods["a"].namespace, pods["c"].ip)
-        pings.begin()
         network.restart_agent(ONE)
         restarted = network.restart_sandbox(pods["b"])
         assert http_get(pods["a"].namespace, restarted.ip) == ("b", pods["a"].ip)
         assert http_get(restarted.namespace, service_ip, 80) == ("c", restarted.ip)
-        pings.end()
-        assert pings.lost == 0
     finally:
+        pings.end()
         network.start_api_server()
         network.wait_for_api_server()
+    assert pings.lost == 0
 
 
 def test_rolling_out_a_password_node_by_node_loses_no_packets(network: NetworkedCluster, pods: dict[str, Pod]) -> None:
