@@ -20,14 +20,15 @@ def shop(network: dict | None = None, volume: dict | None = None, **services: di
     return Project({"name": "shop", "services": base, "networks": {"default": networks}, "volumes": {"data": volumes}})
 
 
-def container(service: str, project: str = "shop", volume: str = "") -> DockerContainer:
+def container(service: str, project: str = "shop", volume: str = "", **mount: object) -> DockerContainer:
+    mounts = [{"Type": "volume", "Name": volume, "Driver": "local", "RW": True} | mount]
     return parse_container(
         {
             "Id": service,
             "Name": f"/{project}-{service}-1",
             "Config": {"Labels": {COMPOSE_PROJECT: project, COMPOSE_SERVICE: service}},
             "NetworkSettings": {"Networks": {"shop_default": {"NetworkID": "old"}}},
-            "Mounts": [{"Type": "volume", "Name": volume, "Driver": "local", "RW": True}] if volume else [],
+            "Mounts": mounts if volume or mount else [],
         }
     )
 

@@ -4,22 +4,28 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.command.compose.dependencies import COMPLETED, Need, why_unobservable
-from adapters.command.compose.plan import Request, outdated, plan_undo, summary
-from adapters.command.compose.project import Stored
+from adapters.command.compose.dependencies import COMPLETED, Need, needs_of, why_unobservable, with_dependencies
+from adapters.command.compose.plan import Request, outdated, plan_undo, plan_up, publishers, summary
+from adapters.command.compose.project import Project, Stored
 from adapters.shared.command_line import Failure
-from core.defaults import REPLICATED_LABEL
+from core.defaults import POSITION_OPTION, REPLICATED_LABEL
 from tests.unit.adapters.command.compose.situations import FRESH, HOSTS, NAMED, after, container, plan, shop
 
 DB_HERE = {"containers": [container("db")]}
 DB_ON_B = {"replicas": {"db": [{"Host": "b", "Name": "shop-db-1", "HasData": True}]}}
 BRIDGE = {"networks": {"shop_default": {"Id": "old", "Driver": "bridge"}}}
 FIXED = {"ipam": {"config": [{"subnet": "172.22.1.0/24"}]}}
-SHARED = shop(web={"volumes": [NAMED | {"read_only": True}]})
+CONVERTED = {"networks": {"shop_default": {"Id": "old", "Driver": "weavenet"}}}
+READER = {"volumes": [NAMED | {"read_only": True}]}
+SHARED = shop(web=READER)
 
 
 def bind(source: str) -> dict:
     return {"volumes": [{"type": "bind", "source": source, "target": "/data"}]}
+
+
+def db_mounting(**mount: object) -> dict:
+    return {"containers": [container("db", **mount)]}
 
 
 def test_a_host_without_a_list_runs_the_rest_and_replicas_are_marked() -> None:
@@ -41,6 +47,7 @@ REFUSED = {
     "docker network create": ("a", shop({"external": True}), {}),
     "docker volume create": ("a", shop(volume={"external": True}), {}),
     "no service of shop: blog-db-1": ("a", shop(), BRIDGE | {"containers": [container("db", "blog")]}),
+    "a renamed service": ("", shop(db=None), after("a=db b") | db_mounting(volume="old")),
     "no longer has db": ("", shop(db=None, postgres={"volumes": [NAMED]}), after("a=db b")),
 }
 
@@ -63,6 +70,10 @@ RISKY = {
     "another host's record": ("a", shop(db={}), DB_ON_B),
     "the image's volume": ("a b", shop(db={}), {"images": {"db": {"Config": {"Volumes": {"/data": {}}}}}}),
     "a directory of the project": ("b=db a", shop(db=bind("/shop/data")), DB_HERE),
+    "an anonymous volume": ("b=db a", shop(db={"volumes": [{"type": "volume", "target": "/data"}]}), DB_HERE),
+    "a volume that has left the file": ("b=db a", shop(db={}), db_mounting(volume="old")),
+    "a directory that has left the file": ("b=db a", shop(db={}), db_mounting(Driver="", Source="/shop/data")),
+    "a clone that leaves the data behind": ("", shop(), DB_HERE | {"stored": after("b=db a")["stored"]}),
     "a duplicate": ("a b", shop(), {}),
     "a dropped duplicate": ("b=db a", shop(), after("a b")),
     "a volume that an edit shares": ("", SHARED, after("a=db b")),
@@ -77,6 +88,17 @@ HARMLESS = {
     "shared storage": ("a", shop(volume={"driver_opts": {"type": "nfs"}}), DB_ON_B),
     "an unused volume of 0.9.0": ("b=db a", shop(), DB_ON_B | {"volumes": ["shop_data"]}),
     "a stored host that is off": ("b=db a", shop(), after("b=db a") | {"hosts": HOSTS[:1]}),
+    "a volume of a storage plugin": ("b=db a", shop(volume={"driver": "rclone"}), DB_HERE),
+    "mounted shared storage": (
+        "b=db a",
+        shop(volume={"driver_opts": {"type": "nfs"}}),
+        db_mounting(volume="shop_data"),
+    ),
+    "a volume that all only read": ("b=db a", shop(db=READER, web=READER), db_mounting(volume="shop_data", RW=False)),
+    "a replica without data": ("a", shop(), {"replicas": {"web": [{"Host": "b", "Name": "shop-web-1"}]}}),
+    "one duplicate fewer elsewhere": ("a b", shop(), after("a b c")),
+    "another host's external volume": ("b=db a", shop(volume={"external": True}), {}),
+    "a renamed service without data": ("", shop(web=None, app={}), after("a")),
     "a bridge on one host": ("a", shop(FIXED), BRIDGE),
 }
 
@@ -102,6 +124,7 @@ NOTED = {
     "discovery socket": ("a", shop(web=bind("/var/run/docker.sock")), {}),
     "stay local": ("a", shop({"external": True}), BRIDGE),
     "no longer has web": ("", shop(web=None), after("b=web a")),
+    "no replicas: web": ("a", shop(web={"scale": 0}), {}),
     "ambiguous": ("a=db b", shop(web={"links": ["db:cache"]}, cache={}), {}),
 }
 
@@ -110,6 +133,58 @@ NOTED = {
 def test_differences_from_one_host_are_noted(note: str) -> None:
     words, project, situation = NOTED[note]
     assert note in "\n".join(plan(words, project, force=True, **situation).notes)
+
+
+@pytest.mark.parametrize("situation", [db_mounting(volume="f" * 64), {"volumes": ["shop_data"]}])
+def test_a_database_that_stays_with_its_data_needs_no_note(situation: dict) -> None:
+    assert plan("a", **situation).notes == []
+
+
+def test_a_service_of_an_inactive_profile_keeps_its_host() -> None:
+    project = Project(shop(web=None).config, is_partial=True)
+    assert plan("", project, **after("b=web a")).stored.placement == ["b=web", "a"]
+
+
+def test_endpoints_get_their_position_and_the_aliases_of_links_from_other_hosts() -> None:
+    project = shop(web={"links": ["db:sql"]}, cache={"links": ["db:local"]})
+    endpoint = plan("b=web a", project).services["db"]["networks"]["default"]
+    assert endpoint == {"driver_opts": {POSITION_OPTION: "1"}, "aliases": ["sql"]}
+
+
+def test_an_old_compose_gets_no_positions_and_no_start_leaves_the_bridge() -> None:
+    result = plan_up(shop(db={}), FRESH._replace(**BRIDGE), Request(["a"], starts=False, keeps_addresses=False))
+    assert result.services == {}
+    assert "Compose 2.27.1" in result.notes[0]
+    assert "to convert shop_default" in result.notes[1]
+
+
+@pytest.mark.parametrize("network", [{"external": True}, {"driver": "weavenet"}])
+def test_undo_leaves_the_networks_that_the_user_has_made_span_hosts(network: dict) -> None:
+    situation = FRESH._replace(**CONVERTED, **after("a"))
+    assert plan_undo(shop(), situation, Request()).replaced == ["shop_default"]
+    assert plan_undo(shop(network), situation, Request()).replaced == []
+
+
+@pytest.mark.parametrize("words", ["b=db a", "a b"])
+def test_undo_needs_force_while_another_host_runs_a_service(words: str) -> None:
+    with pytest.raises(Failure, match=r"(?s)other hosts run db.*add --force"):
+        plan_undo(shop(), FRESH._replace(**after(words)), Request())
+
+
+@pytest.mark.parametrize(
+    ("network", "situation", "expected"),
+    [
+        ({}, {}, ["web"]),
+        ({"driver": "weavemesh"}, {}, ["web"]),
+        ({"external": True}, CONVERTED, ["web"]),
+        ({"external": True}, BRIDGE, []),
+        ({"internal": True}, {}, []),
+        (FIXED, {}, []),
+    ],
+)
+def test_ports_without_an_address_depend_on_the_gateway_bridge(network: dict, situation: dict, expected: list) -> None:
+    project = shop(network, web={"ports": [{"target": 80}]}, db={"ports": [{"target": 5432, "host_ip": "127.0.0.1"}]})
+    assert publishers(project, plan("a", project, **situation), FRESH._replace(**situation)) == expected
 
 
 def test_a_host_whose_last_service_has_left_the_file_does_not_get_the_rest() -> None:
@@ -130,6 +205,11 @@ def test_an_image_that_another_hosts_service_builds_is_still_built_here() -> Non
 def test_containers_are_recreated_wherever_a_conversion_was_interrupted(networks: dict) -> None:
     situation = DB_HERE | {"networks": networks}
     assert outdated(shop(), plan("a", **situation), FRESH._replace(**situation)) == ["db"]
+
+
+def test_a_repeated_command_recreates_nothing() -> None:
+    situation = DB_HERE | CONVERTED
+    assert outdated(shop(), plan("a", **situation), FRESH._replace(**situation)) == []
 
 
 def test_a_move_from_an_unreachable_host_says_what_to_do_on_its_return() -> None:
@@ -164,3 +244,17 @@ def test_nothing_waits_for_what_no_host_reports() -> None:
     assert not why_unobservable(shop(), need, ["default"], HOSTS)
     assert "no network" in why_unobservable(shop(), need, [], HOSTS)
     assert "0.9.0" in why_unobservable(shop(), need, ["default"], [HOSTS[1] | {"Version": "0.9.0"}])
+    assert "no replicas" in why_unobservable(shop(db={"scale": 0}), need, ["default"], HOSTS)
+
+
+@pytest.mark.parametrize("need", [Need("db", ["b"], "service_healthy", True), Need("db", ["c"], COMPLETED, True)])
+def test_a_host_of_0_9_0_hides_only_its_own_jobs(need: Need) -> None:
+    assert not why_unobservable(shop(), need, ["default"], [HOSTS[1] | {"Version": "0.9.0"}])
+
+
+def test_dependencies_on_this_host_are_left_to_compose() -> None:
+    depends_on = {name: {"condition": COMPLETED} for name in ("db", "cache", "inactive")}
+    project = shop(web={"depends_on": depends_on}, cache={})
+    result = plan("b=db a", project)
+    assert needs_of(project, result.applied, "web") == [Need("db", ["b"], COMPLETED, True)]
+    assert with_dependencies(project, ["web"], result.here) == ["web", "cache"]
