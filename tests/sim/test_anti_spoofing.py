@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
-from sim.actions import Attach, ExitContainer, Heal, Kill, Split, Start
+from sim.actions import Attach, ExitContainer, Heal, Kill, RestartPluginContainer, Split, Start, StartPluginContainer
 from sim.run import Run
 from sim.scenario import Scenario, Step
 from sim.world.names import address_of
@@ -32,3 +32,14 @@ def test_anti_spoofing_tables_converge_after_a_partition_and_a_restart() -> None
         reserved = {mac for item in objects if isinstance(item, ReservedMacs) for mac in item.macs}
         assert reserved == macs | {other.config.peer for other in machines}
         assert AgentPortFirewall(6783, tuple(map(address_of, range(3)))) in objects
+
+
+def test_mac_tables_stay_bounded_although_each_restart_brings_a_new_mac_address() -> None:
+    actions = (StartPluginContainer(A, "web", network="shop"), *[RestartPluginContainer(A, "web")] * 30)
+    steps = tuple(Step(3_000 + 1_000 * number, action) for number, action in enumerate(actions))
+    run = Run(Scenario("churn", hosts(2), "10.32.0.0/12", "seed", 40_000, steps, all_objects=True))
+    report, machines = run.play(), run.world.hosts
+    assert (report.violation, report.scenario.steps) == ("", steps)
+    for host in machines:
+        reserved = [mac for item in host.kernel.observe() if isinstance(item, ReservedMacs) for mac in item.macs]
+        assert len(reserved) == len(machines) + 1
