@@ -48,7 +48,6 @@ TARGETS = {
         "tests/sim/test_crash_points.py",
         "tests/sim/test_determinism.py",
         "tests/sim/test_ephemeral_hosts.py",
-        "tests/sim/test_message_text.py",
         "tests/sim/test_mobility.py",
         "tests/sim/test_password_change.py",
         "tests/sim/test_purge.py",
@@ -68,6 +67,7 @@ TARGETS = {
     "test-compatibility": (
         # Other kernels, distributions and libraries, and the benchmarks.
         "tests/compatibility/",
+        "tests/docker/versions/test_newest_docker.py::test_library_dependent_tests",
         "tests/kernel/bpf/test_network_policy_ipvs.py",
         "tests/kernel/devices/test_neighbour_table.py",
         "tests/kernel/ipsec/test_esp_offload.py",
@@ -84,6 +84,7 @@ TARGETS = {
         "tests/kubernetes/test_add_on_migration.py",
         "tests/sim/test_migration.py",
         # Other clients, modes of Docker and applications.
+        "tests/docker/test_image.py",
         "tests/docker/test_proxy_clients.py",
         "tests/docker/test_swarm.py",
         "tests/docker/versions/test_userns_remap.py",
@@ -91,9 +92,11 @@ TARGETS = {
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/sim/test_dask_cluster.py",
         # Floods, large networks and many seeds.
+        "tests/kernel/agents/test_host_turnover.py",
         "tests/kernel/sleeve/test_hostile_datagrams.py",
         "tests/sim/test_conflicting_rings.py",
         "tests/sim/test_gossip.py",
+        "tests/sim/test_message_text.py",
         "tests/sim/test_mutants.py",
         "tests/sim/test_seeds.py",
         "tests/sim/test_shrink.py",
