@@ -81,6 +81,9 @@ def inspect_all(host: str, machine: Namespace) -> list[Container]:
         details = get_json(socket, f"/containers/{summary['Id']}/json")
         role, attachment = (details["Config"]["Labels"][LABELS + key] for key in ("role", "attachment"))
         endpoints = details["NetworkSettings"]["Networks"]
+        if details["State"]["Running"]:
+            # Docker still lists a network after `network connect` has failed (moby/moby#50945).
+            endpoints = {name: endpoint for name, endpoint in endpoints.items() if endpoint["EndpointID"]}
         networks = {name: endpoint["IPAddress"] for name, endpoint in endpoints.items()}
         dns_names = frozenset(name for endpoint in endpoints.values() for name in endpoint.get("DNSNames") or ())
         status, namespace = details["State"]["Status"], Namespace(machine.root / f"proc/{details['State']['Pid']}")
