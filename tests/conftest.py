@@ -5,6 +5,7 @@ from __future__ import annotations
 import faulthandler
 import gc
 import sys
+import threading
 
 import hypothesis
 import pytest
@@ -35,7 +36,8 @@ def pytest_configure() -> None:
 
 def pytest_unconfigure() -> None:
     """Python waits for any thread that a failed test has left running. Print its stack, and exit with 1 instead."""
-    faulthandler.dump_traceback_later(EXIT_TIMEOUT_S, exit=True, file=sys.__stderr__)
+    if any(not thread.daemon and thread is not threading.main_thread() for thread in threading.enumerate()):
+        faulthandler.dump_traceback_later(EXIT_TIMEOUT_S, exit=True, file=sys.__stderr__)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
