@@ -20,6 +20,7 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
+SWARM_SEEDS = range(12)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
@@ -61,6 +62,11 @@ def turnover() -> tuple[Campaign, ...]:
 
 
 @pytest.fixture(scope="module")
+def swarm() -> Campaign:
+    return explore(SWARM_SEEDS, profile="swarm")
+
+
+@pytest.fixture(scope="module")
 def tally(campaign: Campaign) -> Tally:
     return campaign.tally
 
@@ -94,15 +100,20 @@ def test_profiles_that_replace_hosts_violate_no_invariant(turnover: tuple[Campai
         assert result.is_clean, str(result)
 
 
+def test_swarm_profile_violates_no_invariant(swarm: Campaign) -> None:
+    assert swarm.is_clean, str(swarm)
+
+
 def test_every_kind_of_action_is_applied_by_some_seed(
     tally: Tally,
     edges: Campaign,
     services: Campaign,
     clusters: Campaign,
     policies: Campaign,
+    swarm: Campaign,
     turnover: tuple[Campaign, ...],
 ) -> None:
-    others = (edges, services, clusters, policies, *turnover)
+    others = (edges, services, clusters, policies, swarm, *turnover)
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
 
 
