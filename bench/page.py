@@ -54,7 +54,7 @@ T = TypeVar("T")
 CHANGE_S = 1.0
 SPAN_S = sized(10.0, smallest=1.0)
 START_TIMEOUT_S = 30.0
-FRAME_COUNT = 120
+FRAME_COUNT = sized(120, smallest=10)
 FRAMES = """
 new Promise((resolve) => {
   const count = COUNT;
