@@ -34,9 +34,11 @@ def pytest_configure() -> None:
     other_docker.put_on_path()
 
 
-def pytest_unconfigure() -> None:
+def pytest_unconfigure(config: pytest.Config) -> None:
     """Python waits for any thread that a failed test has left running. Print its stack, and exit with 1 instead."""
-    if any(not thread.daemon and thread is not threading.main_thread() for thread in threading.enumerate()):
+    others = (thread for thread in threading.enumerate() if thread is not threading.main_thread())
+    # An xdist worker idles until the whole run ends, and is then killed.
+    if not hasattr(config, "workerinput") and not all(thread.daemon for thread in others):
         faulthandler.dump_traceback_later(EXIT_TIMEOUT_S, exit=True, file=sys.__stderr__)
 
 
