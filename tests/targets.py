@@ -7,7 +7,7 @@ test has exactly one target, and a new file gets that of its directory. Each run
 `make test-system` has the main paths, and aims at 30 minutes. `make test-compatibility` runs nightly and for releases.
 """
 
-from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0
+from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0
 
 TARGETS = {
     "test": (
@@ -117,7 +117,12 @@ TARGETS = {
 
 OLDER_VERSIONS = {
     "tests/docker/versions/": ("installed",),
-    "tests/kernel/agents/test_upgrade_from_release.py": (VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0),
+    "tests/kernel/agents/test_upgrade_from_release.py::test_a_rolling_upgrade": (
+        VERSION_0_6_0,
+        VERSION_0_7_0,
+        VERSION_0_8_0,
+        VERSION_0_9_0,
+    ),
 }
 """The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
 
