@@ -12,9 +12,11 @@ from adapters.command.compose.placement import are_parted, place
 from adapters.command.compose.project import Placement, Project, Situation, listed
 
 HOW_TO_COPY = """\
-weave never copies or deletes data. To copy a volume, stop its services, and run this on the host that has it:
-  docker run --rm -v VOLUME:/v busybox tar -cC /v . | ssh HOST docker run --rm -i -v VOLUME:/v busybox tar -xC /v
-Copy an anonymous volume into a named one, and add that to the Compose file. Copy a directory with 'rsync -a'."""
+weave never copies or deletes data. If the new host already has the data that you want to keep, copy nothing.
+Otherwise stop the service, and run this on the host that has the volume; it refuses a target that has files:
+  docker run --rm -v VOLUME:/v:ro busybox tar -cC /v . | ssh HOST "docker run --rm -i -v VOLUME:/v busybox \
+sh -c 'ls -A /v | grep -q . && echo the target has files && exit 1; tar -xC /v'"
+For a directory, use its path as VOLUME. Copy an anonymous volume into a named one, and add that to the Compose file."""
 
 
 def data_of(project: Project, service: str, situation: Situation) -> list[str]:
