@@ -1,0 +1,141 @@
+"""Defines which storage is data: what a service loses when it starts on another host.
+
+`is_data` is the definition, for `weave compose-up` and for the projects that it has placed. It performs no I/O;
+`PathInspector` reads what it needs to know about a path. This module uses only the standard library, because the CLI
+imports it.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Mapping
+from enum import Enum
+from pathlib import Path, PurePath
+from typing import NamedTuple
+
+SYSTEM_TREES = (
+    # The kernel's and the daemons' interfaces.
+    *("/dev", "/proc", "/run", "/sys", "/var/run"),
+    # Temporary files, logs, and the container engine's own state.
+    *("/tmp", "/var/log", "/var/lib/containerd", "/var/lib/docker"),
+    # What the distribution installs.
+    *("/bin", "/boot", "/lib", "/lib64", "/sbin", "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/libexec", "/usr/sbin"),
+    *("/usr/share/ca-certificates", "/usr/share/fonts", "/usr/share/zoneinfo"),
+    *("/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/ssl/certs"),
+)
+"""A service that mounts anything in these directories wants its own host's."""
+SYSTEM_PATHS = (
+    *("/", "/etc", "/usr", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/lsb-release"),
+    *("/etc/machine-id", "/etc/nsswitch.conf", "/etc/os-release", "/etc/passwd", "/etc/resolv.conf", "/etc/shadow"),
+    *("/etc/timezone", "/etc/TZ", "/var/lib/dbus/machine-id"),
+)
+"""The same holds for these, but not for what is below them, such as `/etc/letsencrypt`."""
+REMOVABLE_DISKS = "/run/media"
+"""Desktop systems mount disks here."""
+NETWORK_FILE_SYSTEMS = (
+    *("afs", "ceph", "cifs", "davfs", "glusterfs", "lustre", "nfs", "nfs4", "smb3"),
+    *("fuse.ceph-fuse", "fuse.glusterfs", "fuse.juicefs", "fuse.rclone", "fuse.s3fs", "fuse.sshfs"),
+)
+PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep", "lost+found")
+"""A directory that has only these is as good as empty."""
+
+
+class PathKind(Enum):
+    """What a path is. Docker creates a missing one as a directory."""
+
+    DIRECTORY = "directory"
+    FILE = "file"
+    OTHER = "socket or device"
+
+
+class HostPath(NamedTuple):
+    """The source of a bind mount."""
+
+    path: str
+    """Without symbolic links."""
+    kind: PathKind = PathKind.DIRECTORY
+    has_files: bool = False
+    """It is not empty, or this user cannot tell."""
+    file_system: str = ""
+
+
+class Volume(NamedTuple):
+    """A Docker volume."""
+
+    name: str
+    driver: str = "local"
+    options: Mapping[str, str] = {}
+
+    @property
+    def directory(self) -> str:
+        """The host's directory for which the volume is only another name; empty if there is none."""
+        is_bind = {"bind", "rbind"} & set(self.options.get("o", "").split(","))
+        return self.options.get("device", "") if self.driver == "local" and is_bind else ""
+
+
+class Directories(NamedTuple):
+    """The directories that `is_data` treats specially, without symbolic links."""
+
+    project: str
+    docker: str = "/var/lib/docker"
+
+
+def is_data(source: Volume | HostPath, directories: Directories, *, is_writable: bool) -> bool:
+    """Return whether a mount is a writable volume, directory or regular file on the host's own disks.
+
+    For a volume that has a `directory`, pass that path instead.
+    """
+    if not is_writable:
+        return False
+    if isinstance(source, Volume):
+        return source.driver == "local" and source.options.get("type") not in ("tmpfs", *NETWORK_FILE_SYSTEMS)
+    if source.kind is PathKind.OTHER or source.file_system in NETWORK_FILE_SYSTEMS or source.path in SYSTEM_PATHS:
+        return False
+    path = PurePath(source.path)
+    # The project itself may be in /tmp, or in a volume of a stack manager.
+    is_in_project = directories.project != "/" and path.is_relative_to(directories.project)
+    if is_in_project or path.is_relative_to(REMOVABLE_DISKS):
+        return True
+    return not any(path.is_relative_to(tree) for tree in (*SYSTEM_TREES, directories.docker))
+
+
+class PathInspector:
+    """Describes paths of this host. That can block on a network file system."""
+
+    def __init__(self) -> None:
+        self._file_systems = file_systems(Path("/proc/self/mounts").read_text(errors="surrogateescape"))
+
+    def __call__(self, source: str) -> HostPath:
+        """Describe a path, which need not exist."""
+        path = PurePath(os.path.realpath(source))
+        mount_points = (str(parent) for parent in (path, *path.parents) if str(parent) in self._file_systems)
+        file_system = self._file_systems.get(next(mount_points, ""), "")
+        kind, has_files = _contents(str(path))
+        return HostPath(str(path), kind, has_files, file_system)
+
+
+def file_systems(mounts: str) -> dict[str, str]:
+    """Return the type of the topmost file system at each mount point, given the text of /proc/self/mounts."""
+    types = {}
+    for line in mounts.splitlines():
+        _, mount_point, file_system, *_ = line.split(" ")
+        types[re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), mount_point)] = file_system
+    return types
+
+
+def _contents(path: str) -> tuple[PathKind, bool]:
+    try:
+        status = os.stat(path)
+        if stat.S_ISREG(status.st_mode):
+            return PathKind.FILE, status.st_size > 0
+        if not stat.S_ISDIR(status.st_mode):
+            return PathKind.OTHER, False
+        with os.scandir(path) as entries:
+            return PathKind.DIRECTORY, any(entry.name not in PLACEHOLDERS for entry in entries)
+    except (FileNotFoundError, NotADirectoryError):
+        return PathKind.DIRECTORY, False
+    except OSError:
+        # A database typically closes its directory to other users.
+        return PathKind.DIRECTORY, True

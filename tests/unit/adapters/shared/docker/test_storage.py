@@ -1,0 +1,73 @@
+"""Tests the definition of data."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.docker.storage import Directories, HostPath, PathInspector, PathKind, Volume, file_systems, is_data
+
+DIRECTORIES = Directories("/tmp/shop", docker="/mnt/docker")
+DATA = (
+    *("/srv/db", "/etc/letsencrypt", "/etc/pihole/gravity.db", "/home/me", "/var/lib/postgresql", "/var/tmp/db"),
+    *("/usr/local/var/db", "/run/media/me/disk", "/tmp/shop/data", "/tmpfiles", "/var/logbook"),
+)
+NO_DATA = (
+    *("/", "/tmp", "/tmp/cache", "/var/log/nginx", "/var/lib/docker/containers", "/mnt/docker/volumes", "/etc"),
+    *("/etc/localtime", "/usr/share/zoneinfo/UTC", "/etc/passwd", "/dev/shm", "/proc", "/sys/fs", "/run/dbus"),
+    "/usr/lib/modules",
+)
+
+
+@pytest.mark.parametrize("path", DATA + NO_DATA)
+def test_all_writable_paths_are_data_except_the_systems(path: str) -> None:
+    assert is_data(HostPath(path), DIRECTORIES, is_writable=True) == (path in DATA)
+    assert not is_data(HostPath(path), DIRECTORIES, is_writable=False)
+
+
+@pytest.mark.parametrize(
+    ("source", "expected"),
+    [
+        (HostPath("/srv/app.sqlite", PathKind.FILE), True),
+        (HostPath("/srv/app.sock", PathKind.OTHER), False),
+        (HostPath("/tmp/shop/data", file_system="nfs4"), False),
+        (HostPath("/srv/pool", file_system="fuse.mergerfs"), True),
+        (Volume("data"), True),
+        (Volume("data", "rclone"), False),
+        (Volume("data", options={"type": "cifs"}), False),
+        (Volume("data", options={"type": "tmpfs"}), False),
+        (Volume("data", options={"type": "ext4", "device": "/dev/sdb1"}), True),
+    ],
+)
+def test_only_the_hosts_own_disks_hold_data(source: HostPath | Volume, expected: bool) -> None:
+    assert is_data(source, DIRECTORIES, is_writable=True) == expected
+
+
+def test_a_project_in_the_root_directory_does_not_own_the_system() -> None:
+    assert not is_data(HostPath("/proc"), Directories("/"), is_writable=True)
+
+
+def test_paths_are_described_through_links_and_need_not_exist(tmp_path: Path) -> None:
+    for name in ("placeholder/.gitkeep", "full/.hidden", "empty"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).touch()
+    (tmp_path / "file").write_text("rows")
+    (tmp_path / "link").symlink_to("full")
+    os.mkfifo(tmp_path / "pipe")
+    inspect, names = PathInspector(), ("placeholder", "link", "missing", "empty", "file", "pipe")
+    assert [inspect(str(tmp_path / name))[:3] for name in names] == [
+        (f"{tmp_path}/placeholder", PathKind.DIRECTORY, False),
+        (f"{tmp_path}/full", PathKind.DIRECTORY, True),
+        (f"{tmp_path}/missing", PathKind.DIRECTORY, False),
+        (f"{tmp_path}/empty", PathKind.FILE, False),
+        (f"{tmp_path}/file", PathKind.FILE, True),
+        (f"{tmp_path}/pipe", PathKind.OTHER, False),
+    ]
+    assert inspect("/proc/missing").file_system == "proc"
+
+
+def test_the_last_mount_at_a_path_counts_and_its_name_is_unescaped() -> None:
+    mounts = "systemd-1 /mnt/my\\040nas autofs rw 0 0\nnas:/ /mnt/my\\040nas nfs4 rw 0 0\n"
+    assert file_systems(mounts) == {"/mnt/my nas": "nfs4"}
