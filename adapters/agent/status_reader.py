@@ -20,7 +20,7 @@ from core.health.problems import Problem
 from core.replica import Replica
 from core.types import PeerName
 from core.views.container_findings import policy_bypasses, unpublished
-from core.views.hosts import Item, hosts, projects
+from core.views.hosts import Item, hosts, local_services, projects
 from core.views.problem_list import all_problems
 from core.views.shared_dns_names import shared_names
 from core.views.status import Status
@@ -89,6 +89,10 @@ class StatusReader:
     def projects(self) -> list[Item]:
         """Return the services of all Compose projects. O(all facts)."""
         return projects(self.read(), self._replica.facts)
+
+    def local_services(self) -> list[Item]:
+        """Return the Compose containers on Docker's own networks. O(all facts)."""
+        return local_services(self.read(), self._replica.facts)
 
     def problems(self, status: Status) -> list[ReportedProblem]:
         """Return the list of problems for a current status. O(all facts)."""

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from core.containers.description import READY, STOPPED
+from core.containers.index import local_containers
 from core.facts.index import FactIndex
 from core.health.link_quality import LinkQuality
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-from core.views.containers import AttachedContainer, attached_containers, host_states
+from core.views.containers import NOT_CONNECTED, AttachedContainer, attached_containers, host_states
 from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.projects import compose_services
 from core.views.status import Status
@@ -71,6 +73,25 @@ def projects(status: Status, facts: FactIndex) -> list[Item]:
             ],
         }
         for service in compose_services(facts, states, attached)
+    ]
+
+
+def local_services(status: Status, facts: FactIndex) -> list[Item]:
+    """Return the Compose containers on Docker's own networks, for `weave compose-up`. O(all facts).
+
+    Only a container on a bridge is known to run.
+    """
+    states, nicknames = host_states(status, facts), _nicknames(status)
+    return [
+        {
+            "Project": record.project,
+            "Service": record.service,
+            "Name": record.name,
+            "Host": nicknames[peer],
+            "State": READY if record.bridges and states[peer] != NOT_CONNECTED else STOPPED,
+        }
+        for peer, record in local_containers(facts)
+        if record.service and peer in states
     ]
 
 

@@ -39,6 +39,7 @@ class StatusRoutes(AgentPart):
         self._reports = Shared(self._make_report)
         self._hosts = Shared(self._list_hosts)
         self._projects = Shared(self._list_projects)
+        self._local_services = Shared(self._list_local_services)
         self._writing = BackgroundWork("report", 1)
         self._rendering = BackgroundWork("templates", TEMPLATES_MAX)
 
@@ -77,6 +78,7 @@ class StatusRoutes(AgentPart):
         yield Route("GET", "/hosts", self._show_hosts, Audience.READERS)
         yield Route("GET", "/hosts/public", self._show_hosts, Audience.READERS)
         yield Route("GET", "/projects", self._show_projects, Audience.READERS)
+        yield Route("GET", "/projects/local", self._show_local_services, Audience.READERS)
         yield Route("GET", "/shared-names", self._show_shared_names, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
 
@@ -200,6 +202,12 @@ class StatusRoutes(AgentPart):
 
     async def _list_projects(self) -> str:
         return json.dumps(self._status.projects())
+
+    async def _show_local_services(self, _request: web.Request) -> web.Response:
+        return web.json_response(text=await self._local_services.get())
+
+    async def _list_local_services(self) -> str:
+        return json.dumps(self._status.local_services())
 
     async def _show_shared_names(self, _request: web.Request) -> web.Response:
         return web.json_response(self._status.shared_names())
