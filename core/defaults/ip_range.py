@@ -16,3 +16,5 @@ EXPORT_HOLDER = "weave:export"
 """The holder of the DNS records of exported services."""
 COPIED_RECORDS = "weave:migration"
 """The holder of DNS records that were copied across the migration gateway, on both sides."""
+SLOT_SIZE = 16
+"""The addresses of a slot in each named network (`core.ipam.slots`)."""

@@ -9,6 +9,7 @@ use.
 from __future__ import annotations
 
 from core.context import Context
+from core.defaults import SLOT_SIZE as SLOT_SIZE
 from core.facts.types import AttachmentRecord
 from core.ipam.address_range import Universe
 from core.types import IPV4, Address, Subnet, cidr_of
@@ -19,8 +20,6 @@ BLOCK_PREFIX, RANGE_PREFIX_MAX = 26, 24
 """The prefix length of the block, and of the smallest allocation range that can spare it."""
 BLOCK_SIZE = 1 << (32 - BLOCK_PREFIX)
 SLOTS_MAX = BLOCK_SIZE - 2
-SLOT_SIZE = 16
-"""The addresses of a slot in each network."""
 
 
 def slot_block(universe: Universe | None) -> Subnet | None:

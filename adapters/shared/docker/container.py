@@ -15,6 +15,8 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 Json = Mapping[str, Any]  # arbitrary JSON
+IGNORE_HEALTH = "weave.ignore-health"
+"""The label with which a container counts as ready whenever it runs."""
 
 
 class NetworkSettings(NamedTuple):
@@ -74,6 +76,10 @@ class DockerContainer(NamedTuple):
     name: str
     """Without the leading slash."""
     state: State
+    created_at: str
+    """In the format of RFC 3339."""
+    started_at: str
+    """When its current or last run began."""
     image: str
     """The ID of the image."""
     image_name: str
@@ -123,6 +129,21 @@ class DockerContainer(NamedTuple):
         """Its address on Docker's default bridge; empty if it has none."""
         return self.networks["bridge"].address if "bridge" in self.networks else ""
 
+    @property
+    def ignores_health(self) -> bool:
+        """Whether it counts as ready whenever it runs."""
+        return self.has_flag(IGNORE_HEALTH)
+
+    @property
+    def has_exited_cleanly(self) -> bool:
+        """Whether it has exited with 0, and has no restart policy of a server."""
+        is_job = self.restart_policy not in ("always", "unless-stopped")
+        return is_job and self.state.status == "exited" and self.state.exit_code == 0
+
+    def has_flag(self, label: str) -> bool:
+        """Return whether a label is set to true."""
+        return self.labels.get(label, "false").lower() in ("true", "1", "yes", "")
+
 
 def parse_container(document: Json) -> DockerContainer:
     """Return the view of a JSON object. This accepts any object, and does not change it."""
@@ -133,6 +154,8 @@ def parse_container(document: Json) -> DockerContainer:
         id=_text(document.get("Id")),
         name=_text(document.get("Name")).removeprefix("/"),
         state=_state(_object(document.get("State"))),
+        created_at=_text(document.get("Created")),
+        started_at=_text(_object(document.get("State")).get("StartedAt")),
         image=_text(document.get("Image")),
         image_name=_text(config.get("Image")),
         path=_text(document.get("Path")),

@@ -42,8 +42,6 @@ from core.defaults import (
     REPLICATED_LABEL,
 )
 
-IGNORE_HEALTH = "weave.ignore-health"
-"""The label with which a container counts as ready whenever it runs."""
 MARK = "works.weave.hostname"
 """Label with the hostname that the proxy derived from the container's name. `docker rename` makes it obsolete."""
 ONE_OFF = f"{COMPOSE_PREFIX}oneoff"
@@ -128,11 +126,11 @@ class Describer:
             policy_labels=policy_labels(container.labels) if is_on_ours else (),
             dns_servers=tuple(map(_text, container.dns_servers)),
             network_owner=_text(container.network_mode.partition(":")[2]) if container.shares_network else "",
-            ignores_health=_is_set(container, IGNORE_HEALTH),
+            ignores_health=container.ignores_health,
             stop_signal=stop_signal(container),
             stop_timeout_s=timeout_s if 0 <= timeout_s <= STOP_TIMEOUT_MAX_S else -1,
-            is_replicated=_is_set(container, REPLICATED_LABEL),
-            has_exited_cleanly=_has_exited_cleanly(container),
+            is_replicated=container.has_flag(REPLICATED_LABEL),
+            has_exited_cleanly=container.has_exited_cleanly,
             is_restarting=container.state.is_restarting and state == STOPPED,
             restart_count=container.restart_count,
             bridges=tuple(
@@ -254,15 +252,6 @@ def _is_set_by_proxy(container: DockerContainer, domain: str) -> bool:
         return bool(json.loads(labels[CHANGES_LABEL])["Hostname"][1] == hostname)
     except (LookupError, ValueError, TypeError, RecursionError):
         return False
-
-
-def _is_set(container: DockerContainer, label: str) -> bool:
-    return container.labels.get(label, "false").lower() in ("true", "1", "yes", "")
-
-
-def _has_exited_cleanly(container: DockerContainer) -> bool:
-    is_job = container.restart_policy not in ("always", "unless-stopped")
-    return is_job and container.state.status == "exited" and container.state.exit_code == 0
 
 
 def _is_local_data(mount: Mount, project_directory: str) -> bool:
