@@ -31,8 +31,8 @@ class ComposeError(Exception):
 
 
 # Any: the caller validates the fields that it uses.
-def read_config(source: BinaryIO) -> Any:
-    """Return the parsed input. In YAML, every scalar except null is a string. Raises: ComposeError."""
+def read_config(source: BinaryIO, *, guesses_types: bool = False) -> Any:
+    """Return the parsed input. In YAML, every scalar except null is a string by default. Raises: ComposeError."""
     try:
         data = source.read(SIZE_MAX + 1)
     except OSError as error:
@@ -47,7 +47,7 @@ def read_config(source: BinaryIO) -> Any:
         # PyYAML rejects the tabs with which JSON may be indented.
         with contextlib.suppress(ValueError):
             return json.loads(text)
-        return _load(text)
+        return _load((_TypedLoader if guesses_types else _Loader)(text))
     except RecursionError:
         raise ComposeError("is nested too deeply") from None
     except yaml.YAMLError as error:
@@ -91,9 +91,15 @@ _Loader.add_implicit_resolver(f"{TAG}null", re.compile(r"(?:~|null|Null|NULL|)$"
 _Loader.add_implicit_resolver(f"{TAG}merge", re.compile(r"<<$"), ["<"])
 
 
-def _load(text: str) -> Any:
+class _TypedLoader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
+    """Reads what `to_yaml` has written, so that it can be written again unchanged."""
+
+
+_TypedLoader.add_constructor("!reset", yaml.SafeLoader.construct_yaml_null)
+
+
+def _load(loader: yaml.SafeLoader) -> Any:
     """Raises: ComposeError, YAMLError, RecursionError."""
-    loader = _Loader(text)
     root = loader.get_single_node()
     if root is None:
         return None

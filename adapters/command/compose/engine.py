@@ -9,15 +9,18 @@ import os
 import re
 import subprocess
 from collections.abc import Collection, Sequence
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from adapters.command.compose.config import ComposeError, Fields, read_config
-from adapters.command.compose.project import Project
+from adapters.command.compose.project import Project, unescaped
+from adapters.command.compose.situation import DockerNetwork, Image
 from adapters.command.docker_queries import TIMEOUT_S, send_request
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.storage import Volume
 from core.defaults import COMPOSE_PROJECT
 
 OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
@@ -61,7 +64,7 @@ class Compose:
         """Return the values of variables, as Compose reads them from the environment and `.env`."""
         service = {"image": "none", "labels": {name: f"${{{name}-}}" for name in names}}
         config = self.config((), "--file=-", stdin=json.dumps({"name": "variables", "services": {"all": service}}))
-        return [config["services"]["all"]["labels"][name].replace("$$", "$") for name in names]
+        return [unescaped(config["services"]["all"]["labels"][name]) for name in names]
 
     def hashes(self, files: Sequence[str], services: Collection[str]) -> list[str]:
         """Return the values that the label `config-hash` may have on the containers of unchanged services."""
@@ -70,6 +73,13 @@ class Compose:
         resolved = self(files, "config", *services, is_shown=False)
         outputs = (self(files, *args, is_shown=False), self((), "--file=-", *args, is_shown=False, stdin=resolved))
         return [word for output in outputs for word in output.split()[1::2]]
+
+
+class DaemonInfo(NamedTuple):
+    """The daemon's settings."""
+
+    directory: str
+    is_in_swarm: bool
 
 
 class Daemon:
@@ -85,7 +95,59 @@ class Daemon:
                 "unset DOCKER_HOST and run 'docker context use default'"
             )
 
-    def get(self, path: str) -> Any:  # arbitrary JSON
+    @cached_property
+    def info(self) -> DaemonInfo:
+        """The daemon's settings."""
+        info = self._get("/info")
+        return DaemonInfo(info["DockerRootDir"], is_in_swarm=info["Swarm"]["LocalNodeState"] != "inactive")
+
+    def command(self, *args: str) -> None:
+        """Run the Docker client."""
+        run("docker", *args)
+
+    def networks(self) -> dict[str, DockerNetwork]:
+        """Return all networks by name."""
+        return {it["Name"]: DockerNetwork(it["Id"], it["Driver"], it["Options"] or {}) for it in self._get("/networks")}
+
+    def volumes(self) -> dict[str, Volume]:
+        """Return all volumes by name."""
+        volumes = self._get("/volumes")["Volumes"] or ()
+        return {it["Name"]: Volume(it["Name"], it["Driver"], it.get("Options") or {}) for it in volumes}
+
+    def containers(self, project: str, networks: Collection[str] = (), directory: str = "") -> list[DockerContainer]:
+        """Return the containers of a project, and all others on these networks or from this real directory."""
+        idents = []
+        for item in self._get("/containers/json?all=1"):
+            labels = item["Labels"] or {}
+            working_dir = labels.get(f"{COMPOSE_PROJECT}.working_dir")
+            is_from_directory = directory and working_dir and os.path.realpath(working_dir) == directory
+            is_on_network = any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
+            if labels.get(COMPOSE_PROJECT) == project or is_on_network or is_from_directory:
+                idents.append(item["Id"])
+        inspected = (self._get(f"/containers/{ident}/json") for ident in idents)
+        return [parse_container(item) for item in inspected if item]
+
+    def images(self, project: Project) -> dict[str, Image]:
+        """Return the image of each service whose image is on this host."""
+        inspected = {name: self._get(f"/images/{service.image}/json") for name, service in project.services.items()}
+        return {
+            name: Image(image["Id"], tuple((image.get("Config") or {}).get("Volumes") or ()))
+            for name, image in inspected.items()
+            if image
+        }
+
+    def trial_network(self, *options: str) -> DockerNetwork:
+        """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
+        name = "weave-compose-trial"
+        if name in self.networks():
+            self.command("network", "rm", name)
+        self.command("network", "create", *options, name)
+        try:
+            return self.networks()[name]
+        finally:
+            self.command("network", "rm", name)
+
+    def _get(self, path: str) -> Any:  # arbitrary JSON
         """Return the response to a query; None if its object does not exist."""
         try:
             return send_request(self.address, "GET", quote(path, safe="/?=:@"), limit_s=TIMEOUT_S)
@@ -93,36 +155,6 @@ class Daemon:
             return None
         except DockerError as error:
             raise Failure(str(error)) from error
-
-    def networks(self) -> dict[str, Fields]:
-        """Return all networks by name."""
-        return {network["Name"]: network for network in self.get("/networks")}
-
-    def containers(self, project: str, networks: Collection[str] = ()) -> list[DockerContainer]:
-        """Return the containers of a project, and all others on these networks, including stopped ones."""
-        inspected = (
-            self.get(f"/containers/{item['Id']}/json")
-            for item in self.get("/containers/json?all=1")
-            if (item["Labels"] or {}).get(COMPOSE_PROJECT) == project
-            or any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
-        )
-        return [parse_container(item) for item in inspected if item]
-
-    def images(self, project: Project) -> dict[str, Fields]:
-        """Return the image of each service whose image is on this host."""
-        images = {name: self.get(f"/images/{project.image(name)}/json") for name in project.services}
-        return {name: image for name, image in images.items() if image}
-
-    def trial_network(self, *options: str) -> Fields:
-        """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
-        name = "weave-compose-trial"
-        if name in self.networks():
-            run("docker", "network", "rm", name)
-        run("docker", "network", "create", *options, name)
-        try:
-            return self.networks()[name]
-        finally:
-            run("docker", "network", "rm", name)
 
 
 def run(*command: str, is_shown: bool = False, stdin: str = "", **env: str) -> str:

@@ -14,20 +14,30 @@ import os
 import re
 import stat
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
-from adapters.command.compose import env_file
+from adapters.command.compose import env_file, env_update
 from adapters.command.compose.config import ComposeError, Fields, read_config, to_yaml
 from adapters.command.compose.engine import GUARD_VARIABLE, Compose
-from adapters.command.compose.host_directory import HOST_DIRECTORY
-from adapters.command.compose.plan import Plan
-from adapters.command.compose.project import Applied, Stored
+from adapters.command.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
+from adapters.command.compose.stored import (
+    APPLIED_KEY,
+    STORED_KEY,
+    Applied,
+    Contents,
+    Stored,
+    applied_fields,
+    parse_applied,
+    parse_stored,
+    stored_fields,
+)
 from adapters.shared.atomic_file import Access, atomic_update
 from adapters.shared.command_line import Failure
 
-SHARED, ENV, GUARD = Path("weave.yaml"), Path(".env"), "compose.override.yml"
+ENV, GUARD, OWN_OVERRIDE = Path(".env"), "compose.override.yml", "compose.override.yaml"
 MAIN_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
-OVERRIDE_NAMES = (GUARD, "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml")
+OVERRIDE_NAMES = (GUARD, OWN_OVERRIDE, "docker-compose.override.yml", "docker-compose.override.yaml")
 """In Compose's order of preference. Source: compose-go, cli/options.go."""
 READABLE = 0o644
 MARK = "# Written by 'weave compose-"
@@ -37,7 +47,7 @@ HEADER = f"""\
 """
 GUARD_TEXT = f"""\
 {MARK}up'. Compose reads this file only if it ignores .env, and would then start all services here.
-# Put your own overrides into compose.override.yaml.
+# Put your own overrides into {OWN_OVERRIDE}, and repeat that command.
 x-weave: ${{{GUARD_VARIABLE}:?this project spans hosts. Run Compose in its directory and without --env-file. \
 In a new copy, run weave compose-up first}}
 """
@@ -48,17 +58,18 @@ class ProjectFiles:
     """The files of the project around the current directory, which this changes to. Raises: Failure, OSError."""
 
     def __init__(self, compose: Compose) -> None:
-        _refuse_shell_settings()
-        os.chdir(_directory())
-        os.environ["PWD"] = _logical_directory()
+        enter_project_directory()
         value, separator = compose.variables(env_file.VARIABLE, "COMPOSE_PATH_SEPARATOR")
         self._separator = separator or ":"
         entries = list(filter(None, value.split(self._separator)))
-        self.stored = _read_stored(entries)
+        self.stored, self.stored_networks = _read_shared(entries)
         later = entries[entries.index(SHARED.name) :] if SHARED.name in entries else []
         self._superseded = [name for name in later if not _is_ours(name) and _only_scales_to_zero(Path(name))]
         own = [name for name in entries if not self._is_dropped(name)]
         self._are_default = not own or (self.stored.default_files and set(own) <= {*MAIN_NAMES, *OVERRIDE_NAMES})
+        if later and not self.stored.placement and own[:1] and own[0] in MAIN_NAMES:
+            # The manual of 0.9.0 had the user list the default files, only in order to add `weave.yaml`.
+            self._are_default = own == _default_files()
         self.own = _default_files() if self._are_default else own
         """The user's Compose files."""
         directories = (Path(), Path(os.path.relpath(self.own[0])).parent)
@@ -71,17 +82,25 @@ class ProjectFiles:
         for guard in (guard for guard in self._guards if guard.exists() and not _is_guard(guard)):
             yield (
                 f"{guard} is your own, so Compose starts all services here if you run it in a subdirectory or with "
-                "--env-file; to prevent that, rename the file to compose.override.yaml, and repeat this command"
+                f"--env-file; to prevent that, {self._how_to_vacate(guard)}, and repeat this command"
             )
+        if Path(OWN_OVERRIDE).exists() and Path(OWN_OVERRIDE) not in map(Path, self.own):
+            yield f"Compose does not read {OWN_OVERRIDE}; if it should, list it in {env_file.VARIABLE} in {ENV}"
         if not ENV.resolve().is_relative_to(Path.cwd()):
             yield f"{ENV} links to {ENV.resolve()}, whose COMPOSE_FILE breaks any other project that reads it"
 
-    def overrides(self, project: str, plan: Plan, *, is_unfinished: bool = False) -> dict[Path, str]:
+    def is_replaced(self, entry: str) -> bool:
+        """Return whether a file is one of ours, or one that the placement supersedes."""
+        path = Path(entry)
+        is_listed = path.resolve() in (Path(name).resolve() for name in self._superseded)
+        return _is_ours(entry) or is_listed or (path.name == GUARD and _is_guard(path))
+
+    def overrides(self, project: str, contents: Contents, *, is_unfinished: bool = False) -> dict[Path, str]:
         """Return the texts of the two files that follow the user's."""
-        stored = plan.stored._replace(default_files=self._are_default)
-        host_part = to_yaml({"x-weave-host": plan.applied._asdict(), "services": plan.services})
+        stored = replace(contents.stored, default_files=self._are_default)
+        host_part = to_yaml({APPLIED_KEY: applied_fields(contents.applied), "services": contents.services})
         return {
-            SHARED: HEADER + to_yaml({"x-weave": stored._asdict(), "networks": plan.networks}),
+            SHARED: HEADER + to_yaml({STORED_KEY: stored_fields(stored), "networks": contents.networks}),
             host_file(project): HEADER + UNFINISHED * is_unfinished + host_part,
         }
 
@@ -89,14 +108,20 @@ class ProjectFiles:
         """Write the overrides, and make Compose read them."""
         guards = {guard: GUARD_TEXT for guard in self._guards if not os.path.lexists(guard)}
         added = [*(self.own if self._are_default else ()), *map(str, overrides)]
-        _write({**guards, **overrides, ENV.resolve(): self._env_with(added)})
+        text = self._env_with(added)
+        _check_env(text)
+        _write({**guards, **overrides})
+        _write_env(text)
 
     def remove(self, project: str) -> None:
         """Make Compose read only the user's files."""
         text = self._env_with([])
         is_needed = text or ENV.is_symlink() or any(ENV.name in _text(Path(name)) for name in self.own)
-        ours = (*filter(_is_guard, self._guards), SHARED, host_file(project))
-        _write({ENV.resolve(): text if is_needed else None, **dict.fromkeys(ours)})
+        if is_needed:
+            _write_env(text)
+        else:
+            _write({ENV: None})
+        _write(dict.fromkeys((*filter(_is_guard, self._guards), SHARED, host_file(project))))
 
     def _env_with(self, added: list[str]) -> str:
         return env_file.with_files(
@@ -106,10 +131,18 @@ class ProjectFiles:
     def _is_dropped(self, entry: str) -> bool:
         return _is_ours(entry) or entry in self._superseded
 
+    def _how_to_vacate(self, guard: Path) -> str:
+        successor = guard.with_name(OWN_OVERRIDE)
+        action = f"merge it into {successor} and delete it" if successor.exists() else f"rename it to {successor}"
+        is_listed = not self._are_default and guard in map(Path, self.own)
+        return f"{action}, change its name in {env_file.VARIABLE} in {ENV}" if is_listed else action
 
-def host_file(project: str) -> Path:
-    """Return the path of this host's part. Compose allows no separator in a project's name."""
-    return HOST_DIRECTORY / f"{project}.yaml"
+
+def enter_project_directory() -> None:
+    """Change to the directory of the project around the current one. Raises: Failure, OSError."""
+    _refuse_shell_settings()
+    os.chdir(_directory())
+    os.environ["PWD"] = _logical_directory()
 
 
 def read_applied(project: str) -> Applied | None:
@@ -118,29 +151,27 @@ def read_applied(project: str) -> Applied | None:
     if path.is_symlink() or not path.is_file():
         return None
     try:
-        fields = _document(path)["x-weave-host"]
-        placement = {name: list(map(str, hosts)) for name, hosts in fields["placement"].items()}
-        positions = {key: {name: int(at) for name, at in it.items()} for key, it in fields["positions"].items()}
-        return Applied(str(fields["host"]), placement, positions)
+        return parse_applied(_document(path)[APPLIED_KEY], _document(path, guesses_types=True)[APPLIED_KEY])
     except (ComposeError, KeyError, TypeError, ValueError, AttributeError):
         raise Failure(f"{path} is damaged: delete it, and repeat this command") from None
 
 
-def _read_stored(entries: list[str]) -> Stored:
+def _read_shared(entries: list[str]) -> tuple[Stored, Fields]:
+    """Return the choices and the networks in `weave.yaml`."""
     try:
-        document = _document(SHARED) if SHARED.exists() else {}
-        fields = dict(document.get("x-weave", {}))
-        lists = [fields.get(key, []) for key in ("placement", "separate_volumes")]
-        if not all(isinstance(items, list) and all(isinstance(item, str) for item in items) for items in lists):
-            raise ValueError
+        document, typed = (_document(SHARED, guesses_types=it) if SHARED.exists() else {} for it in (False, True))
+        fields = dict(document.get(STORED_KEY, {}))
+        stored = parse_stored(fields, dict(typed.get(STORED_KEY, {})))
+        networks = {key: dict(network or {}) for key, network in dict(document.get("networks") or {}).items()}
     except (ComposeError, TypeError, ValueError) as error:
-        why = error if isinstance(error, ComposeError) else "has an invalid 'x-weave'"
+        why = error if isinstance(error, ComposeError) else f"has an invalid '{STORED_KEY}' or 'networks'"
         raise Failure(f"{SHARED} {why}: repair it, or delete it and pass the placement as arguments") from None
-    if document.keys() - {"x-weave", "networks", "version"} or (document and not fields and MARK not in _text(SHARED)):
+    is_foreign = document and not fields and MARK not in _text(SHARED)
+    if document.keys() - {STORED_KEY, "networks", "version"} or is_foreign:
         raise Failure(f"{SHARED} has settings of your own, which this command would replace: move them to another file")
     # Projects may share one `.env` through links.
     named = next((Path(entry).stem for entry in entries if Path(entry).parent == HOST_DIRECTORY), "")
-    return Stored(str(fields.get("project", named)), lists[0], lists[1], fields.get("default_files") == "true")
+    return replace(stored, project=stored.project or named), networks
 
 
 def _refuse_shell_settings() -> None:
@@ -157,7 +188,8 @@ def _refuse_shell_settings() -> None:
 
 def _directory() -> Path:
     for directory in (Path.cwd(), *Path.cwd().parents):
-        if any((directory / name).exists() for name in MAIN_NAMES) or env_file.has_list(_text(directory / ENV)):
+        has_list = env_update.is_interrupted(directory / ENV) or env_file.has_list(_text(directory / ENV))
+        if any((directory / name).exists() for name in MAIN_NAMES) or has_list:
             return directory
     return Path.cwd()
 
@@ -185,7 +217,7 @@ def _is_ours(entry: str) -> bool:
 def _is_guard(path: Path) -> bool:
     text = _text(path)
     if GUARD_VARIABLE in text and re.search(r"^(?!x-weave:)\w", text, re.MULTILINE):
-        raise Failure(f"Compose never reads what you have added to {path}: move that to compose.override.yaml")
+        raise Failure(f"Compose never reads what you have added to {path}: move that to {OWN_OVERRIDE}")
     return GUARD_VARIABLE in text
 
 
@@ -200,9 +232,9 @@ def _only_scales_to_zero(path: Path) -> bool:
         return False
 
 
-def _document(path: Path) -> Fields:
+def _document(path: Path, *, guesses_types: bool = False) -> Fields:
     with path.open("rb") as file:
-        document = read_config(file) or {}
+        document = read_config(file, guesses_types=guesses_types) or {}
     if not isinstance(document, dict):
         raise ComposeError("is not a Compose file")
     return document
@@ -213,16 +245,37 @@ def _text(path: Path) -> str:
 
 
 def _write(texts: dict[Path, str | None]) -> None:
-    """Replace the files that differ, in order. `.env` keeps its owner and mode, and root leaves no file of its own."""
+    """Replace the files that differ, in order. Root leaves no file of its own in the project's directory."""
     contents: dict[Path, bytes | None] = {}
     access, directory = {}, Path().stat()
     for path, text in texts.items():
         if text is None or path.is_symlink() or _text(path) != text:
             contents[path] = None if text is None else text.encode(errors="surrogateescape")
-        if path == ENV.resolve() and path.exists():
-            if not path.is_file():
-                raise Failure(f"{ENV} is not a regular file, so it cannot hold COMPOSE_FILE: rename it")
-            access[path] = Access((status := path.stat()).st_uid, status.st_gid, stat.S_IMODE(status.st_mode))
-        elif os.geteuid() == 0 and path.parent != HOST_DIRECTORY:
+        if os.geteuid() == 0 and path.parent != HOST_DIRECTORY:
             access[path] = Access(directory.st_uid, directory.st_gid, READABLE)
     atomic_update(contents, READABLE, access)
+
+
+def _check_env(text: str) -> None:
+    """Fail if `.env` cannot take this text, before any other file is written."""
+    path = ENV.resolve()
+    if path.exists() and not path.is_file():
+        raise Failure(f"{ENV} is not a regular file, so it cannot hold COMPOSE_FILE: rename it")
+    if path.exists() and _text(path) != text and not (env_update.is_replaceable(path) or os.access(path, os.W_OK)):
+        raise Failure(f"cannot write {path}, which must list the placement: make it writable, or use sudo")
+
+
+def _write_env(text: str) -> None:
+    """Change only the contents of `.env`, which holds secrets: it keeps its link, owner, mode and ACL."""
+    path, contents = ENV.resolve(), text.encode(errors="surrogateescape")
+    if not path.exists():
+        _write({path: text})
+    elif _text(path) == text:
+        return
+    elif env_update.is_replaceable(path):
+        status = path.stat()
+        atomic_update(
+            {path: contents}, access={path: Access(status.st_uid, status.st_gid, stat.S_IMODE(status.st_mode))}
+        )
+    else:
+        env_update.write_in_place(ENV, contents)

@@ -1,16 +1,26 @@
-"""Creates the directory that holds this host's part of each placed project.
+"""Creates and locks the directory that holds this host's part of each placed project.
 
 People copy and sync a project's directory, and a copy with the host's part would start the first host's database.
 """
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
-from adapters.shared.command_line import warn
+from adapters.shared.command_line import Failure, print_stderr, warn
 
 HOST_DIRECTORY = Path("/var/lib/weave-compose")
+SHARED = Path("weave.yaml")
+"""The other part, in the project's directory."""
+
+
+def host_file(project: str) -> Path:
+    """Return the path of this host's part. Compose allows no separator in a project's name."""
+    return HOST_DIRECTORY / f"{project}.yaml"
 
 
 def prepare(docker: str) -> None:
@@ -24,3 +34,22 @@ def prepare(docker: str) -> None:
         HOST_DIRECTORY.chmod(0o775)
     except OSError as error:
         warn(f"cannot prepare {HOST_DIRECTORY}, which 'weave compose-up' needs: {error.strerror}")
+
+
+@contextlib.contextmanager
+def locked(docker: str) -> Iterator[bool]:
+    """Exclude other runs of `weave compose-up` on this host; yield whether one had to finish first. Raises: Failure."""
+    prepare(docker)
+    if not os.access(HOST_DIRECTORY, os.W_OK):
+        raise Failure(f"cannot write to {HOST_DIRECTORY}: run this once with sudo, which opens it to Docker's group")
+    fd, has_waited = os.open(HOST_DIRECTORY, os.O_RDONLY), False
+    try:
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            print_stderr("waiting for another 'weave compose-up' on this host")
+            fcntl.flock(fd, fcntl.LOCK_EX)
+            has_waited = True
+        yield has_waited
+    finally:
+        os.close(fd)

@@ -7,8 +7,9 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from adapters.command.arguments import suggestion
 from adapters.command.compose.override import Override
-from adapters.command.compose.project import Placement, Project, Situation, listed
-from adapters.command.host_list import NOT_CONNECTED
+from adapters.command.compose.project import Project, listed
+from adapters.command.compose.situation import Situation
+from adapters.command.compose.stored import Placement
 
 EXAMPLE = "as in 'weave compose-up host1=db,redis host2', where host2 runs the rest"
 
@@ -31,10 +32,10 @@ def without(words: Iterable[str], services: Collection[str]) -> list[str]:
     ]
 
 
-def place(project: Project, words: Sequence[str]) -> Placement:
+def place(services: Iterable[str], words: Sequence[str]) -> Placement:
     """Return the hosts of each service. Those without a list of services run all that no argument names."""
     rest = [word for word in words if "=" not in word]
-    named = {name: [word for word in words if name in services_in(word)] for name in project.services}
+    named = {name: [word for word in words if name in services_in(word)] for name in services}
     return {name: sorted(hosts_in(own or rest)) for name, own in named.items()}
 
 
@@ -45,7 +46,7 @@ def are_parted(placement: Placement, services: Iterable[str]) -> bool:
 
 def unknown_names(project: Project, words: Sequence[str], situation: Situation) -> Iterator[str]:
     """Yield the errors in typed arguments. The hosts of the stored placement are known while they are off."""
-    known = [*(host["NickName"] for host in situation.hosts), *hosts_in(situation.stored.placement)]
+    known = [*(host.name for host in situation.hosts), *hosts_in(situation.stored.placement)]
     for name in hosts_in(words):
         if name not in known:
             yield f"there is no host '{name}'{suggestion(name, known)}; the hosts are {listed(known)}"
@@ -57,8 +58,8 @@ def unknown_names(project: Project, words: Sequence[str], situation: Situation) 
 
 def obstacles(project: Project, words: Sequence[str], override: Override, situation: Situation) -> Iterator[str]:
     """Yield why a placement cannot work."""
-    placement = place(project, words)
-    connected = [host["NickName"] for host in situation.hosts if host["State"] != NOT_CONNECTED]
+    placement = place(project.services, words)
+    connected = [host.name for host in situation.hosts if host.is_connected]
     for name in hosts_in(words):
         if connected.count(name) > 1 or "$" in name:
             yield f"the nickname '{name}' is not unique, or contains '$': change it with 'weave set --nickname NAME'"

@@ -1,149 +1,192 @@
-"""Decides what `weave compose-up` does on this host, or why it refuses. It performs no I/O."""
+"""Decides what `weave compose-up` does on this host, as a list of steps, or why it refuses. It performs no I/O.
+
+The steps are ordered so that all that can be checked is checked before the first change, and so that repeating the
+command after any of them finishes the job.
+"""
 
 from __future__ import annotations
 
-import re
 import shlex
-from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
-from adapters.command.compose import data, host_part
-from adapters.command.compose.config import Fields
+from adapters.command.compose import data, gateway, host_part, networks, notes
+from adapters.command.compose.dependencies import Need, needs_of, why_unobservable
+from adapters.command.compose.host_directory import SHARED, host_file
 from adapters.command.compose.override import Override, create_command, override_of
-from adapters.command.compose.placement import EXAMPLE, hosts_in, obstacles, place, services_in, unknown_names, without
-from adapters.command.compose.project import Applied, Project, Situation, Stored, listed
-from adapters.command.host_list import NOT_CONNECTED
+from adapters.command.compose.placement import hosts_in, obstacles, place, unknown_names
+from adapters.command.compose.project import Project, listed
+from adapters.command.compose.risks import Risk, refusal, risks_of
+from adapters.command.compose.situation import Situation
+from adapters.command.compose.steps import (
+    AwaitServices,
+    CheckDriver,
+    CheckFiles,
+    FetchImages,
+    PrepareGateway,
+    PullImages,
+    RecreateServices,
+    RemoveContainers,
+    RemoveFiles,
+    RemoveNetworks,
+    StartServices,
+    Step,
+    StopServices,
+    WriteFiles,
+)
+from adapters.command.compose.stored import Applied, Contents
+from adapters.command.compose.stored_words import stored_words
+from adapters.command.compose.whereabouts import Whereabouts, data_records, whereabouts
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.networks import DRIVERS, NAMED_DRIVER
+
+TIMEOUT_S = 300
 
 
-class Request(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Request:
     """What the user has asked for."""
 
     words: Sequence[str] = ()
     is_forced: bool = False
     starts: bool = True
+    pulls: bool = False
+    waits: bool = False
+    timeout_s: int = TIMEOUT_S
     keeps_addresses: bool = True
     """Compose can pass options to an endpoint."""
 
 
-class Plan(NamedTuple):
-    """The new contents of the files, and the changes that Compose would not make safely."""
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The steps of one run, in three phases."""
 
-    stored: Stored
-    applied: Applied
-    networks: Fields
-    """The overrides in `weave.yaml`."""
-    services: Fields
-    """The overrides in the host's file."""
-    replaced: list[str]
-    """The names of the existing networks that have the wrong driver."""
-    notes: list[str]
+    contents: Contents
+    downloads: Sequence[Step]
+    """An image may declare volumes, so the plan is made again after these."""
+    changes: Sequence[Step]
+    """Only one run on a host may be in this phase."""
+    starts: Sequence[Step]
+    """These may wait for other hosts."""
+    risks: Sequence[Risk]
+    """The steps may be executed only if there are none, or with `--force`."""
+    notes: Sequence[str]
 
     @property
-    def here(self) -> list[str]:
-        """The services of this host."""
-        return [name for name, hosts in self.applied.placement.items() if self.applied.host in hosts]
+    def steps(self) -> list[Step]:
+        """All steps, in order."""
+        return [*self.downloads, *self.changes, *self.starts]
+
+
+@dataclass(frozen=True, slots=True)
+class _Rearrangement:
+    """The changes to containers and networks that Compose would not make safely."""
+
+    leaving: Sequence[str]
+    """The services that have a container here, but are placed elsewhere."""
+    removed: Sequence[str]
+    """The names of their containers, and of those whose data a renamed service takes over."""
+    networks: Sequence[str]
+    """The names of the networks that have the wrong driver."""
+    recreated: Sequence[str]
+    """The services that stay, but have a container on such a network."""
+
+    def steps(self, overrides: Sequence[str]) -> Iterator[Step]:
+        if self.leaving or self.recreated:
+            yield StopServices((*self.leaving, *self.recreated))
+        if self.removed:
+            yield RemoveContainers(self.removed)
+        if self.networks:
+            yield RemoveNetworks(self.networks)
+        if self.recreated:
+            yield RecreateServices(self.recreated, overrides)
 
 
 def plan_up(project: Project, situation: Situation, request: Request) -> Plan:
-    """Plan a typed or stored placement. Raises: Failure with all reasons for a refusal."""
-    words, notes = (request.words, []) if request.words else _stored_words(project, situation)
-    override, placement = override_of(project.config), place(project, words)
+    """Plan a typed or stored placement. Raises: Failure with all that even `--force` does not override."""
+    words, remarks = (request.words, []) if request.words else stored_words(project, situation)
+    override = override_of(project.config)
     _refuse(unknown_names(project, request.words, situation))
     _refuse(obstacles(project, words, override, situation))
-    here, networks = [name for name in placement if situation.me in placement[name]], override.document["networks"]
-    before = situation.applied.positions if situation.applied else {}
-    positions = host_part.number(project, here, networks if request.keeps_addresses else (), before)
-    applied = Applied(situation.me, placement, positions)
-    stored = Stored(project.name, words, list(data.parted(project, placement, situation, "volume")))
-    services = host_part.own_services(project, applied, networks) | host_part.other_services(project, applied)
-    plan = Plan(stored, applied, networks, services, _replaced(project, networks, situation), notes)
-    missing = list(_missing(project, plan, override, situation))
-    _refuse((*_strangers(project, plan, situation), *(missing if request.starts else ())))
-    if not request.is_forced and (risks := list(_risks(project, plan, situation))):
-        _refuse((*risks, "Nothing was changed. To continue anyway, add --force."))
-    notes += (*override.notes, *missing, *_differences(project, plan, override, situation))
-    notes += _data_notes(project, plan, situation)
-    if not request.keeps_addresses:
-        notes.append("services do not keep their addresses at a restart, which needs Compose 2.27.1")
-    if plan.replaced and not request.starts:
-        notes.append(f"run 'weave compose-up' before 'docker compose up', to convert {listed(plan.replaced)}")
-    return plan
+    found = [evidence for name in project.services if (evidence := whereabouts(project, name, words, situation))]
+    contents = _contents(project, words, override, found, situation, keeps_addresses=request.keeps_addresses)
+    applied, overrides = contents.applied, (str(SHARED), str(host_file(project.name)))
+    rearrangement = _rearrangement(project, contents, situation)
+    missing = list(_missing(project, applied.here, override, situation))
+    strangers = networks.strangers(project, rearrangement.networks, rearrangement.removed, situation)
+    _refuse((*strangers, *(missing if request.starts else ())))
+
+    spanning = networks.spanning(project, contents.networks, situation)
+    wanted = _wanted(project, applied.here, situation)
+    needs, unobservable = _needs(project, applied, wanted, spanning, situation)
+    remarks += (*override.notes, *missing, *notes.differences(project, applied, override, situation))
+    remarks += notes.data_notes(project, applied, found, rearrangement.removed, situation)
+    remarks += _request_notes(applied.here, wanted, rearrangement, request)
+    downloads = list(_pulls(project, wanted)) if request.pulls else []
+    changes: list[Step] = [CheckFiles(contents), *([CheckDriver()] if rearrangement.networks else [])]
+    changes.append(PrepareGateway(gateway.publishers(project, applied.here, spanning)))
+    starts: list[Step] = []
+    if request.starts:
+        remarks += unobservable
+        downloads += _fetches(project, (*wanted, *rearrangement.recreated), situation)
+        changes += _conversion(contents, rearrangement, overrides)
+        starts += _starts(needs, overrides, request)
+    else:
+        changes.append(WriteFiles(contents))
+    return Plan(contents, downloads, changes, starts, risks_of(project, contents, found, situation), remarks)
 
 
 def plan_undo(project: Project, situation: Situation, request: Request) -> Plan:
     """Plan the return to Docker's own networks. It needs nothing from the agent. Raises: Failure."""
-    before = situation.applied or Applied("this host", place(project, situation.stored.placement), {})
-    present = list(map(project.service_of, situation.containers))
-    placement = {
-        name: [before.host] if name in present else before.placement.get(name) or ["another host"]
-        for name in project.services
-    }
-    applied, notes = Applied(before.host, placement, {}), []
-    services = host_part.other_services(project, applied)
+    before = situation.applied or Applied("this host", place(project.services, situation.stored.placement), {})
+    placement = {name: before.placement.get(name) or ["another host"] for name in project.services}
+    placement |= {name: [before.host] for name in project.services if project.containers_of(name, situation.containers)}
+    applied = replace(before, placement=placement, positions={})
+    contents = Contents(situation.stored, applied, {}, host_part.other_services(project, applied))
+    rearrangement = _rearrangement(project, contents, situation)
+    _refuse(networks.strangers(project, rearrangement.networks, rearrangement.removed, situation))
+
+    risks = []
     replicated = (name for name, hosts in before.placement.items() if len(hosts) > 1)
-    if elsewhere := listed((*services, *replicated)):
-        notes.append(
+    if elsewhere := listed((*contents.services, *replicated)):
+        text = (
             f"other hosts run {elsewhere}: this host's services lose their connection to those, and a later "
             "'docker compose up -d' starts all services here, without the data of other hosts"
         )
-        if not request.is_forced:
-            _refuse((*notes, "Nothing was changed. Place all services on this host first, or add --force."))
-    plan = Plan(situation.stored, applied, {}, services, _replaced(project, {}, situation), notes)
-    _refuse(_strangers(project, plan, situation))
-    return plan
-
-
-def outdated(project: Project, plan: Plan, situation: Situation) -> list[str]:
-    """Return this host's services with a container on a network that is or was replaced, and their sidecars."""
-    current = [network["Id"] for name, network in situation.networks.items() if name not in plan.replaced]
-    services = [
-        project.service_of(container)
-        for container in situation.containers
-        for name, endpoint in container.networks.items()
-        if name in plan.replaced or endpoint.network_id not in ("", *current)
+        risks.append(Risk(text, ["To keep the project whole, first place all services on this host."]))
+    wanted, overrides = (
+        _wanted(project, applied.here, situation),
+        [str(host_file(project.name))] * bool(contents.services),
+    )
+    changes = [
+        WriteFiles(contents, is_unfinished=True),
+        *rearrangement.steps(overrides),
+        *_starts(dict.fromkeys(wanted, ()), overrides, request),
+        RemoveFiles(),
     ]
-    present = list(map(project.service_of, situation.containers))
-    return [name for name in plan.here if name in present and {name, *project.owners(name)} & set(services)]
+    return Plan(contents, _fetches(project, (*wanted, *rearrangement.recreated), situation), changes, (), risks, ())
 
 
-def spanning_networks(project: Project, plan: Plan, situation: Situation) -> list[str]:
-    """Return the keys of the networks that will have one of our drivers."""
-    return [
-        key
-        for key, network in project.networks.items()
-        if key in plan.networks
-        or network.get("driver") in DRIVERS
-        or (network.get("external") and situation.networks.get(network["name"], {}).get("Driver") in DRIVERS)
-    ]
+def refuse_risks(plan: Plan, request: Request) -> None:
+    """Raise Failure if the plan needs `--force`, and the request lacks it."""
+    if plan.risks and not request.is_forced:
+        raise Failure("\n".join((*refusal(plan.risks), "Nothing was changed. To continue anyway, add --force.")))
 
 
-def publishers(project: Project, plan: Plan, situation: Situation) -> list[str]:
-    """Return this host's services that publish a port on the gateway bridge's default address."""
-    spanning, services = spanning_networks(project, plan, situation), []
-    for name in plan.here:
-        # A bridge of the project has its own gateway.
-        outward = {key for key in project.networks_of(name) if not project.networks[key].get("internal")}
-        ports = project.services[name].get("ports", ())
-        if outward and outward <= set(spanning) and not all(port.get("host_ip") for port in ports):
-            services.append(name)
-    return services
-
-
-def summary(plan: Plan, situation: Situation, request: Request) -> Iterator[str]:
+def summary(plan: Plan, situation: Situation) -> Iterator[str]:
     """Yield the lines that say what runs where, and what to do on the other hosts."""
-    placement = plan.applied.placement
-    running = (replica["Host"] for name in placement for replica in situation.replicas.get(name, ()))
-    hosts = hosts_in((*plan.stored.placement, *situation.stored.placement, *running))
+    stored, placement = plan.contents.stored, plan.contents.applied.placement
+    named = hosts_in((*stored.placement, *situation.stored.placement))
+    # A host that has the project only on Docker's own networks may have an unrelated one.
+    running = (it.host for name in placement for it in situation.replicas.get(name, ()) if it.is_on_network)
+    hosts = hosts_in((*named, *running))
     for host in hosts:
         services = listed(name for name in placement if host in placement[name]) or "no service"
         yield f"{host}{' (this host)' if host == situation.me else ''}: {services}"
     if others := [host for host in hosts if host != situation.me]:
-        command = shlex.join(("weave", "compose-up", *(["--force"] * request.is_forced), *plan.stored.placement))
-        yield f"On {listed(others)}, run this in a copy of the project {plan.stored.project}, unless you already have:"
-        yield f"  {command}"
-    connected = [host["NickName"] for host in situation.hosts if host["State"] != NOT_CONNECTED]
+        force = ["--force"] if any(risk.is_on_all_hosts for risk in plan.risks) else []
+        yield f"On {listed(others)}, run this in a copy of the project {stored.project}, unless you already have:"
+        yield f"  {shlex.join(('weave', 'compose-up', *force, *stored.placement))}"
+    connected = [host.name for host in situation.hosts if host.is_connected]
     if down := listed(host for host in others if host not in connected):
         yield f"Not connected: {down}. Run it there when that host returns, or it keeps its former services."
 
@@ -153,98 +196,103 @@ def _refuse(reasons: Iterable[str]) -> None:
         raise Failure(text)
 
 
-def _stored_words(project: Project, situation: Situation) -> tuple[list[str], list[str]]:
-    """Return the stored arguments without the services that have left the file, and a note on those."""
-    words = situation.stored.placement
-    if not words:
-        hosts = listed(host["NickName"] for host in situation.hosts)
-        raise Failure(f"{project.name} has no stored placement: name its hosts, {EXAMPLE}; the hosts are {hosts}")
-    earlier = (*services_in(*words), *(situation.applied.placement if situation.applied else ()))
-    gone = [name for name in earlier if name not in project.services and not project.is_partial]
-    # After `down`, nothing shows whether a service had data, but its successor would have some too.
-    is_succeeded = situation.applied is not None and any(
-        name not in earlier and data.data_of(project, name, situation) for name in project.services
+def _contents(
+    project: Project,
+    words: Sequence[str],
+    override: Override,
+    found: Sequence[Whereabouts],
+    situation: Situation,
+    *,
+    keeps_addresses: bool,
+) -> Contents:
+    placement, converted = place(project.services, words), override.document["networks"]
+    before = situation.applied or Applied(situation.me, {}, {})
+    applied = replace(
+        before, host=situation.me, placement=placement, data=data_records(project, found, placement, situation)
     )
-    if with_data := listed(name for name in gone if is_succeeded or data.data_of(project, name, situation)):
-        raise Failure(
-            f"the Compose file no longer has {with_data}, and a renamed service could start on a host without its "
-            f"data: repeat this command with the placement as arguments, which was: {shlex.join(words)}"
-        )
-    note = f"the Compose file no longer has {listed(gone)}; 'docker compose up -d --remove-orphans' removes containers"
-    return without(words, gone), [note] if gone else []
+    positions = host_part.number(project, applied.here, converted if keeps_addresses else (), before.positions)
+    applied = replace(applied, positions=positions)
+    separate_volumes = list(data.parted_volumes(project, placement, situation))
+    stored = replace(situation.stored, project=project.name, placement=words, separate_volumes=separate_volumes)
+    services = host_part.own_services(project, applied, converted) | host_part.other_services(project, applied)
+    return Contents(stored, applied, converted, services)
 
 
-def _replaced(project: Project, converted: Fields, situation: Situation) -> list[str]:
-    return [
-        network["name"]
-        for key, network in project.networks.items()
-        if (existing := situation.networks.get(network["name"])) and not network.get("external")
-        if (existing["Driver"] == NAMED_DRIVER) != (key in converted or network.get("driver") == NAMED_DRIVER)
-    ]
+def _rearrangement(project: Project, contents: Contents, situation: Situation) -> _Rearrangement:
+    here, containers = contents.applied.here, situation.containers
+    # Compose would leave the container of a renamed service running, on the same data as its successor.
+    superseded = [name for record in (contents.applied.data or {}).values() for name in record.former_names]
+    leaving = [name for name in project.services if name not in here and project.containers_of(name, containers)]
+    removed = [container.name for container in containers if project.service_of(container) in (*leaving, *superseded)]
+    replaced = networks.replaced(project, contents.networks, situation)
+    return _Rearrangement(leaving, removed, replaced, networks.outdated(project, here, replaced, situation))
 
 
-def _strangers(project: Project, plan: Plan, situation: Situation) -> Iterator[str]:
-    for name in plan.replaced:
-        users = (container for container in situation.containers if name in container.networks)
-        if others := listed(it.name for it in users if project.service_of(it) not in project.services):
-            yield (
-                f"network {name} must be recreated, but is used by containers that are no service of {project.name}: "
-                f"{others}; run 'docker network disconnect {shlex.quote(name)} CONTAINER' for each, repeat this "
-                "command, and connect them again"
-            )
+def _conversion(contents: Contents, rearrangement: _Rearrangement, overrides: Sequence[str]) -> list[Step]:
+    """The files come first, so that Compose never starts what has been given away."""
+    if not rearrangement.networks and not rearrangement.recreated:
+        return [WriteFiles(contents), *rearrangement.steps(overrides)]
+    return [WriteFiles(contents, is_unfinished=True), *rearrangement.steps(overrides), WriteFiles(contents)]
 
 
-def _missing(project: Project, plan: Plan, override: Override, situation: Situation) -> Iterator[str]:
+def _wanted(project: Project, here: Sequence[str], situation: Situation) -> list[str]:
+    """Return the services to start. Those that were started with `--profile` keep running."""
+    running = [project.service_of(container) for container in situation.containers if container.state.is_running]
+    return [name for name in here if name in project.active or name in running]
+
+
+def _needs(
+    project: Project, applied: Applied, wanted: Sequence[str], spanning: Collection[str], situation: Situation
+) -> tuple[dict[str, list[Need]], list[str]]:
+    """Return what each service waits for on other hosts, and a note on each dependency that cannot be waited for."""
+    needs, remarks = {name: list[Need]() for name in wanted}, []
+    for name in wanted:
+        for need in needs_of(project, applied, name):
+            if why := why_unobservable(project, need, spanning, situation.hosts):
+                remarks.append(f"{name} does not wait for {need.service}, because {why}")
+            else:
+                needs[name].append(need)
+    return needs, remarks
+
+
+def _pulls(project: Project, wanted: Sequence[str]) -> Iterator[Step]:
+    services = {name: project.services[name] for name in wanted}
+    pulled = [name for name, it in services.items() if it.names_image and it.pull_policy not in ("never", "build")]
+    if published := [name for name in pulled if services[name].scale and not project.builder(name)]:
+        yield PullImages(published)
+    if built := [name for name in pulled if services[name].scale and project.builder(name)]:
+        yield PullImages(built, may_fail=True)
+
+
+def _fetches(project: Project, needed: Iterable[str], situation: Situation) -> list[Step]:
+    missing = [name for name in dict.fromkeys(needed) if name not in situation.images and project.services[name].scale]
+    return [FetchImages(missing)] if missing else []
+
+
+def _starts(needs: Mapping[str, Sequence[Need]], overrides: Sequence[str], request: Request) -> Iterator[Step]:
+    if needs:
+        yield StartServices(needs, overrides, request.timeout_s)
+    if needs and request.waits:
+        yield AwaitServices(list(needs), request.timeout_s)
+
+
+def _missing(project: Project, here: Collection[str], override: Override, situation: Situation) -> Iterator[str]:
     """Yield the external resources without which Compose would fail after the containers have stopped."""
     for key, name in override.external.items():
-        if name not in situation.networks and set(project.members(key)) & set(plan.here):
+        if name not in situation.networks and any(member in here for member in project.members(key)):
             yield f"the external network {name} does not exist on this host; create it: {create_command(name)}"
-    used = [mount["source"] for name, mount in project.mounts() if name in plan.here]
-    for key, volume in project.config.get("volumes", {}).items():
-        if volume.get("external") and key in used and (name := volume["name"]) not in situation.volumes:
+    used = [mount.name for service, mount in project.mounts() if service in here]
+    for name in project.external_volumes:
+        if name in used and name not in situation.volumes:
             yield f"the external volume {name} does not exist on this host; create it: docker volume create {name}"
 
 
-def _risks(project: Project, plan: Plan, situation: Situation) -> Iterator[str]:
-    """Yield what needs `--force`."""
-    if (name := situation.stored.project) not in ("", project.name):
-        yield (
-            f"these files were placed as the project {name}, but here it is named {project.name}, and would get "
-            f"other networks and volumes: rename the directory, or add 'name: {name}' to the Compose file"
-        )
-    if situation.me not in hosts_in(plan.stored.placement):
-        yield f"the placement does not name this host, {situation.me}, which would run no service"
-    losses = list(data.moves(project, plan.applied.placement, situation))
-    for volume, users in data.parted(project, plan.applied.placement, situation, "volume").items():
-        if volume not in situation.stored.separate_volumes:
-            losses.append(f"{users} share the volume {volume}, but each host would have its own: place them together")
-    yield from (*losses, data.HOW_TO_COPY) if losses else ()
-
-
-def _differences(project: Project, plan: Plan, override: Override, situation: Situation) -> Iterator[str]:
-    """Yield what will not work as on one host, in one line for each kind."""
-    placement = plan.applied.placement
-    drivers = {name: situation.networks.get(name, {}).get("Driver") for name in override.external.values()}
-    if names := listed(name for name, driver in drivers.items() if driver == "bridge"):
-        yield f"these external networks are bridges, and stay local to this host: {names}"
-    if names := listed(alias for alias, target in host_part.link_aliases(project, placement).items() if not target):
-        yield f"these aliases of 'links' are ambiguous, and do not resolve across hosts: {names}; use service names"
-    if names := listed(name for name, mount in project.mounts() if mount["source"].endswith("/docker.sock")):
-        yield (
-            f"Docker's socket shows {names} only the containers of one host; a reverse proxy finds all on "
-            "the discovery socket (see --share-labels in 'weave help launch')"
-        )
-    if names := listed(name for name in plan.here if not project.scale(name)):
-        yield f"not started, because the project's own files give them no replicas: {names}"
-
-
-def _data_notes(project: Project, plan: Plan, situation: Situation) -> Iterator[str]:
-    if shared := data.parted(project, plan.applied.placement, situation, "bind"):
-        directories = "; ".join(f"{source} ({users})" for source, users in shared.items())
-        yield f"each host has its own copy of these directories, although services share them: {directories}"
-    if names := listed(name for name in plan.here if data.starts_empty(project, name, situation)):
-        yield f"new on this host, and so with empty volumes and only this host's files: {names}"
-    for container in situation.containers:
-        anonymous = listed(mount.name for mount in container.mounts if re.fullmatch("[0-9a-f]{64}", mount.name))
-        if anonymous and project.service_of(container) in project.services.keys() - plan.here:
-            yield f"{container.name} leaves this host; its anonymous volumes stay until they are pruned: {anonymous}"
+def _request_notes(
+    here: Sequence[str], wanted: Sequence[str], rearrangement: _Rearrangement, request: Request
+) -> Iterator[str]:
+    if not request.keeps_addresses:
+        yield "services do not keep their addresses at a restart, which needs Compose 2.27.1"
+    if request.starts and (idle := listed(name for name in here if name not in wanted)):
+        yield f"not started, because COMPOSE_PROFILES has none of their profiles: {idle}"
+    if not request.starts and rearrangement.networks:
+        yield f"run 'weave compose-up' before 'docker compose up', to convert {listed(rearrangement.networks)}"

@@ -48,17 +48,15 @@ def checked(path: Path, *, is_forced: bool) -> Path:
 def images(directory: Path) -> list[str]:
     """Return the images of the services of the active profiles. Raises: LabError."""
     projects = _projects(directory, with_all_profiles=False)
-    return sorted({project.image(service) for project in projects for service in project.services})
+    return sorted({service.image for project in projects for service in project.services.values()})
 
 
 def outside_mounts(project: Project, directory: Path) -> Iterator[str]:
     """Yield `SERVICE: PATH` for each writable mount of this machine's data."""
     for service, mount in project.mounts():
-        source = mount["source"]
-        if mount["type"] == "volume":
-            source = project.config["volumes"][source].get("driver_opts", {}).get("device", "")
+        source = project.volumes[mount.name].options.get("device", "") if mount.name else mount.source
         is_private = any(map(Path(os.path.realpath(source)).is_relative_to, (directory, SOCKETS)))
-        if source.startswith("/") and not mount.get("read_only") and not is_private:
+        if source.startswith("/") and mount.is_writable and not is_private:
             yield f"{service}: {source}"
 
 

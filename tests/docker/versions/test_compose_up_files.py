@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import struct
 import subprocess
 from pathlib import Path
 
 import pytest
 
-from adapters.command.compose import files
+from adapters.command.compose import files, host_directory
 from adapters.command.compose.engine import Compose
 from adapters.command.compose.project import Project
 from adapters.shared.command_line import Failure
@@ -27,7 +28,8 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "shop").mkdir()
     monkeypatch.chdir(tmp_path / "shop")
     monkeypatch.setenv("PWD", str(tmp_path / "shop"))
-    monkeypatch.setattr(files, "HOST_DIRECTORY", tmp_path)
+    for module in (files, host_directory):
+        monkeypatch.setattr(module, "HOST_DIRECTORY", tmp_path)
     Path("compose.yaml").write_text("services: {db: {image: db}, web: {image: web, environment: ['WORD=${WORD-}']}}")
 
 
@@ -39,7 +41,7 @@ def convert() -> files.ProjectFiles:
     compose = Compose()
     found = files.ProjectFiles(compose)
     project = Project(compose.config(found.own))
-    found.save(found.overrides(project.name, plan("b=db a", project)))
+    found.save(found.overrides(project.name, plan("b=db a", project).contents))
     return found
 
 
@@ -73,6 +75,29 @@ def test_env_keeps_its_link_mode_and_owner_and_other_links_are_not_followed() ->
         "5:6:644",
         "WORD=1",
     ]
+
+
+@pytest.mark.parametrize(("path", "attribute"), [(".env", "access"), (".", "default")])
+def test_env_keeps_its_readers_under_an_acl(path: str, attribute: str) -> None:
+    # As `setfacl -m u:33:r` on a private file. Source: linux, include/uapi/linux/posix_acl_xattr.h.
+    entries = ((0x01, 6, -1), (0x02, 4, 33), (0x04, 0, -1), (0x10, 4, -1), (0x20, 0, -1))
+    acl = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    sh("echo WORD=1 >.env; chmod 640 .env")
+    try:
+        os.setxattr(path, f"system.posix_acl_{attribute}", acl)
+    except OSError as error:
+        pytest.skip(f"this file system has no ACLs: {error}")
+    before = {name: os.getxattr(".env", name) for name in os.listxattr(".env")}
+    convert()
+    assert "weave.yaml" in sh("cat .env")
+    assert {name: os.getxattr(".env", name) for name in os.listxattr(".env")} == before
+
+
+def test_compose_fails_once_another_hosts_service_is_renamed() -> None:
+    convert()
+    sh("sed -i s/db:/postgres:/ compose.yaml")
+    with pytest.raises(Failure, match="neither an image nor a build context"):
+        Compose().config(())
 
 
 def test_a_later_override_is_found_also_from_a_subdirectory() -> None:

@@ -2,37 +2,73 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from adapters.command.compose.dependencies import COMPLETED, Need, needs_of, why_unobservable, with_dependencies
-from adapters.command.compose.plan import Request, outdated, plan_undo, plan_up, publishers, summary
-from adapters.command.compose.project import Project, Stored
+from adapters.command.compose.plan import Plan, Request, plan_undo, summary
+from adapters.command.compose.project import Project
+from adapters.command.compose.situation import DockerNetwork, Image
+from adapters.command.compose.steps import (
+    AwaitServices,
+    CheckDriver,
+    CheckFiles,
+    FetchImages,
+    PrepareGateway,
+    PullImages,
+    RecreateServices,
+    RemoveContainers,
+    RemoveNetworks,
+    StartServices,
+    StopServices,
+    WriteFiles,
+)
 from adapters.shared.command_line import Failure
-from core.defaults import POSITION_OPTION, REPLICATED_LABEL
-from tests.unit.adapters.command.compose.situations import FRESH, HOSTS, NAMED, after, container, plan, shop
+from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE, POSITION_OPTION, REPLICATED_LABEL, SLOT_SIZE
+from tests.unit.adapters.command.compose.situations import (
+    ANONYMOUS,
+    BRIDGE,
+    CONVERTED,
+    HOSTS,
+    NAMED,
+    VOLUME_HERE,
+    after,
+    after_0_10,
+    bind,
+    container,
+    copied,
+    here,
+    on,
+    plan,
+    shop,
+    situation,
+)
 
-DB_HERE = {"containers": [container("db")]}
-DB_ON_B = {"replicas": {"db": [{"Host": "b", "Name": "shop-db-1", "HasData": True}]}}
-BRIDGE = {"networks": {"shop_default": {"Id": "old", "Driver": "bridge"}}}
 FIXED = {"ipam": {"config": [{"subnet": "172.22.1.0/24"}]}}
-CONVERTED = {"networks": {"shop_default": {"Id": "old", "Driver": "weavenet"}}}
-READER = {"volumes": [NAMED | {"read_only": True}]}
-SHARED = shop(web=READER)
+RENAMED = shop(db=None, postgres={"volumes": [NAMED]})
+MEDIA = shop(db=bind("/srv/media"), web=bind("/srv/media"))
+IMAGES = {"images": {"db": Image("1"), "web": Image("2")}}
 
 
-def bind(source: str) -> dict:
-    return {"volumes": [{"type": "bind", "source": source, "target": "/data"}]}
+def steps(result: Plan, kind: type) -> list:
+    return [step for step in result.steps if isinstance(step, kind)]
 
 
-def db_mounting(**mount: object) -> dict:
-    return {"containers": [container("db", **mount)]}
+def positions(words: str, project: Project, **fields: object) -> dict:
+    return plan(words, project, **fields).contents.applied.positions["default"]
 
 
 def test_a_host_without_a_list_runs_the_rest_and_replicas_are_marked() -> None:
-    result = plan("a=web b=web c", shop(cache={}))
-    assert result.applied.placement == {"db": ["c"], "web": ["a", "b"], "cache": ["c"]}
-    assert result.services["web"]["labels"] == {REPLICATED_LABEL: "true"}
-    assert (result.services["db"]["scale"], result.services["db"]["image"]) == (0, "runs-on-c.invalid/db")
+    contents = plan("a=web b=web c", shop(cache={})).contents
+    assert contents.applied.placement == {"db": ["c"], "web": ["a", "b"], "cache": ["c"]}
+    assert contents.services["web"]["labels"] == {REPLICATED_LABEL: "true"}
+    assert (contents.services["db"]["scale"], contents.services["db"]["runtime"]) == (0, "runs-on-c")
+
+
+def test_another_hosts_service_keeps_its_image_unless_it_has_none() -> None:
+    services = plan("a= b", shop(web={"image": "", "build": {}})).contents.services
+    assert "image" not in services["db"]
+    assert services["web"]["image"] == "runs-on-b.invalid/web"
 
 
 REFUSED = {
@@ -47,132 +83,137 @@ REFUSED = {
     "docker network create": ("a", shop({"external": True}), {}),
     "docker volume create": ("a", shop(volume={"external": True}), {}),
     "no service of shop: blog-db-1": ("a", shop(), BRIDGE | {"containers": [container("db", "blog")]}),
-    "a renamed service": ("", shop(db=None), after("a=db b") | db_mounting(volume="old")),
-    "no longer has db": ("", shop(db=None, postgres={"volumes": [NAMED]}), after("a=db b")),
+    "a renamed service": ("", shop(db=None), after("a=db b") | here(volume="old")),
+    "could start on a host without": ("", shop(db=None), after("b=db a") | on("b", has_data=True)),
+    "no longer has db": ("", RENAMED, after("a=db b")),
 }
 
 
 @pytest.mark.parametrize("reason", REFUSED)
 def test_what_cannot_work_is_refused_even_with_force(reason: str) -> None:
-    words, project, situation = REFUSED[reason]
+    words, project, fields = REFUSED[reason]
     with pytest.raises(Failure, match=reason):
-        plan(words, project, force=True, **situation)
+        plan(words, project, {"is_forced": True}, **fields)
 
 
-RISKY = {
-    "a running database": ("b=db a", shop(), DB_HERE),
-    "after down": ("b=db a", shop(), {"volumes": ["shop_data"]}),
-    "the last placement": ("b=db a", shop(), after("a=db b")),
-    "a copy with other arguments": ("a", shop(), {"stored": after("b=db a")["stored"]}),
-    "git pull": ("", shop(), after("b=db a") | {"stored": after("a")["stored"]}),
-    "a clone that disagrees with the network": ("", shop(), DB_ON_B | {"stored": after("a")["stored"]}),
-    "taken over while this host was off": ("", shop(), DB_ON_B | after("a")),
-    "another host's record": ("a", shop(db={}), DB_ON_B),
-    "the image's volume": ("a b", shop(db={}), {"images": {"db": {"Config": {"Volumes": {"/data": {}}}}}}),
-    "a directory of the project": ("b=db a", shop(db=bind("/shop/data")), DB_HERE),
-    "an anonymous volume": ("b=db a", shop(db={"volumes": [{"type": "volume", "target": "/data"}]}), DB_HERE),
-    "a volume that has left the file": ("b=db a", shop(db={}), db_mounting(volume="old")),
-    "a directory that has left the file": ("b=db a", shop(db={}), db_mounting(Driver="", Source="/shop/data")),
-    "a clone that leaves the data behind": ("", shop(), DB_HERE | {"stored": after("b=db a")["stored"]}),
-    "a duplicate": ("a b", shop(), {}),
-    "a dropped duplicate": ("b=db a", shop(), after("a b")),
-    "a volume that an edit shares": ("", SHARED, after("a=db b")),
-    "another name": ("a", shop(), {"stored": Stored("shop-main")}),
-    "not this host": ("b", shop(), {}),
-}
-HARMLESS = {
-    "a service without data": ("a=db b", shop(), {"containers": [container("db"), container("web")]}),
-    "a repeated duplicate": ("", shop(), DB_HERE | DB_ON_B | after("a b")),
-    "a repeated move": ("", shop(), DB_HERE | DB_ON_B | after("a")),
-    "a volume that was parted before": ("", SHARED, after("a=db b", SHARED)),
-    "shared storage": ("a", shop(volume={"driver_opts": {"type": "nfs"}}), DB_ON_B),
-    "an unused volume of 0.9.0": ("b=db a", shop(), DB_ON_B | {"volumes": ["shop_data"]}),
-    "a stored host that is off": ("b=db a", shop(), after("b=db a") | {"hosts": HOSTS[:1]}),
-    "a volume of a storage plugin": ("b=db a", shop(volume={"driver": "rclone"}), DB_HERE),
-    "mounted shared storage": (
-        "b=db a",
-        shop(volume={"driver_opts": {"type": "nfs"}}),
-        db_mounting(volume="shop_data"),
-    ),
-    "a volume that all only read": ("b=db a", shop(db=READER, web=READER), db_mounting(volume="shop_data", RW=False)),
-    "a replica without data": ("a", shop(), {"replicas": {"web": [{"Host": "b", "Name": "shop-web-1"}]}}),
-    "one duplicate fewer elsewhere": ("a b", shop(), after("a b c")),
-    "another host's external volume": ("b=db a", shop(volume={"external": True}), {}),
-    "a renamed service without data": ("", shop(web=None, app={}), after("a")),
-    "a bridge on one host": ("a", shop(FIXED), BRIDGE),
-}
+def test_a_conversion_checks_everything_first_and_blocks_compose_until_it_is_done() -> None:
+    containers = [container("db", volume="shop_data"), container("web")]
+    result = plan("a=db b", containers=containers, **BRIDGE)
+    overrides = ("weave.yaml", "/var/lib/weave-compose/shop.yaml")
+    assert result.steps == [
+        FetchImages(["db"]),
+        CheckFiles(result.contents),
+        CheckDriver(),
+        PrepareGateway([]),
+        WriteFiles(result.contents, is_unfinished=True),
+        StopServices(("web", "db")),
+        RemoveContainers(["shop-web-1"]),
+        RemoveNetworks(["shop_default"]),
+        RecreateServices(["db"], overrides),
+        WriteFiles(result.contents),
+        StartServices({"db": []}, overrides, 300),
+    ]
+    assert all(str(step)[0].islower() for step in result.steps)
 
 
-@pytest.mark.parametrize("case", RISKY)
-def test_what_may_separate_a_service_from_its_data_needs_force(case: str) -> None:
-    words, project, situation = RISKY[case]
-    with pytest.raises(Failure, match="add --force"):
-        plan(words, project, **situation)
-    assert plan(words, project, force=True, **situation).applied.placement
+@pytest.mark.parametrize("files", [after("a=db b"), after_0_10("a=db b")])
+def test_a_repeated_command_touches_no_container_and_has_nothing_to_say(files: dict) -> None:
+    result = plan("", **here(), **CONVERTED, **IMAGES, **files)
+    assert list(map(type, result.steps)) == [CheckFiles, PrepareGateway, WriteFiles, StartServices]
+    assert (result.notes, result.risks) == ([], [])
 
 
-@pytest.mark.parametrize("case", HARMLESS)
-def test_other_changes_need_no_force(case: str) -> None:
-    words, project, situation = HARMLESS[case]
-    assert plan(words, project, **situation).here
+def test_no_start_only_writes_the_files() -> None:
+    result = plan("b=web a", shop(db={}), {"starts": False, "keeps_addresses": False}, **BRIDGE, **here("web"))
+    assert list(map(type, result.steps)) == [CheckFiles, CheckDriver, PrepareGateway, WriteFiles]
+    assert "db" not in result.contents.services
+    assert "Compose 2.27.1" in result.notes[-2]
+    assert "to convert shop_default" in result.notes[-1]
 
 
+def test_pull_takes_only_this_hosts_published_images_and_wait_comes_last() -> None:
+    services = {"local": {"pull_policy": "never"}, "built": {"build": {}}, "unnamed": {"image": "", "build": {}}}
+    result = plan("b=db a", shop(**services), {"pulls": True, "waits": True, "timeout_s": 7})
+    assert result.steps[:2] == [PullImages(["web"]), PullImages(["built"], may_fail=True)]
+    assert result.steps[-1] == AwaitServices(["web", "local", "built", "unnamed"], 7)
+
+
+def test_a_renamed_services_container_is_removed_even_after_an_interrupted_run() -> None:
+    first = after("a", RENAMED, **here(), **after("a"))
+    assert steps(plan("", RENAMED, **here(), **first), RemoveContainers) == [RemoveContainers(["shop-db-1"])]
+    assert steps(plan("a", RENAMED, **here(volume="other"), **after("a")), RemoveContainers) == []
+
+
+LOGGED = {"logging": {"driver": "syslog", "options": {"syslog-address": "tcp://localhost:1514"}}}
+LABELS = {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web"}
 NOTED = {
     "empty volumes and only this host's files: db": ("a", shop(), {}),
-    "f" * 64: ("b=db a", shop(), {"containers": [container("db", volume="f" * 64)]}),
-    "/srv/media (db, web)": ("b=db a", shop(db=bind("/srv/media"), web=bind("/srv/media")), {}),
+    ANONYMOUS: ("b=db a", shop(), here(volume=ANONYMOUS)),
+    "/srv/media (db, web)": ("b=db a", MEDIA, {}),
+    "services share them": ("", MEDIA, after("b=db a")),
     "discovery socket": ("a", shop(web=bind("/var/run/docker.sock")), {}),
     "stay local": ("a", shop({"external": True}), BRIDGE),
     "no longer has web": ("", shop(web=None), after("b=web a")),
     "no replicas: web": ("a", shop(web={"scale": 0}), {}),
     "ambiguous": ("a=db b", shop(web={"links": ["db:cache"]}, cache={}), {}),
+    "db log to a port of web": ("a=db b", shop(db=LOGGED, web={"ports": [{"published": "1514"}]}), {}),
+    "web will get new addresses: once that is done, restart the clients": ("a=db b", shop(), after("a")),
+    "these variables change: WORD of web;": (
+        "a",
+        shop(web={"environment": {"WORD": "example", "SAME": "a$$b"}}),
+        here("web", volume="", Config={"Labels": LABELS, "Env": ["WORD=real", "SAME=a$b"]}),
+    ),
+    "no longer sets internal": ("", shop(), after("a") | {"stored_networks": {"default": {"internal": "true"}}}),
+    "none of their profiles: web": ("a", Project(shop().config, active=["db"]), {}),
+    "web does not wait for db": ("b=db a", shop(db={"scale": 0}, web={"depends_on": {"db": {"condition": ""}}}), {}),
 }
 
 
 @pytest.mark.parametrize("note", NOTED)
 def test_differences_from_one_host_are_noted(note: str) -> None:
-    words, project, situation = NOTED[note]
-    assert note in "\n".join(plan(words, project, force=True, **situation).notes)
+    words, project, fields = NOTED[note]
+    assert note in "\n".join(plan(words, project, **fields).notes)
 
 
-@pytest.mark.parametrize("situation", [db_mounting(volume="f" * 64), {"volumes": ["shop_data"]}])
-def test_a_database_that_stays_with_its_data_needs_no_note(situation: dict) -> None:
-    assert plan("a", **situation).notes == []
+@pytest.mark.parametrize("fields", [here(volume=ANONYMOUS), VOLUME_HERE])
+def test_a_database_that_stays_with_its_data_needs_no_note(fields: dict) -> None:
+    assert plan("a", **fields).notes == []
+
+
+def test_the_upgrade_alone_adds_no_note_on_shared_paths() -> None:
+    assert plan("", MEDIA, **here("web", path="/srv/media"), **after_0_10("b=db a", MEDIA)).notes == []
 
 
 def test_a_service_of_an_inactive_profile_keeps_its_host() -> None:
     project = Project(shop(web=None).config, is_partial=True)
-    assert plan("", project, **after("b=web a")).stored.placement == ["b=web", "a"]
+    assert plan("", project, **after("b=web a")).contents.stored.placement == ["b=web", "a"]
 
 
 def test_endpoints_get_their_position_and_the_aliases_of_links_from_other_hosts() -> None:
     project = shop(web={"links": ["db:sql"]}, cache={"links": ["db:local"]})
-    endpoint = plan("b=web a", project).services["db"]["networks"]["default"]
+    endpoint = plan("b=web a", project).contents.services["db"]["networks"]["default"]
     assert endpoint == {"driver_opts": {POSITION_OPTION: "1"}, "aliases": ["sql"]}
-
-
-def test_an_old_compose_gets_no_positions_and_no_start_leaves_the_bridge() -> None:
-    result = plan_up(shop(db={}), FRESH._replace(**BRIDGE), Request(["a"], starts=False, keeps_addresses=False))
-    assert result.services == {}
-    assert "Compose 2.27.1" in result.notes[0]
-    assert "to convert shop_default" in result.notes[1]
 
 
 @pytest.mark.parametrize("network", [{"external": True}, {"driver": "weavenet"}])
 def test_undo_leaves_the_networks_that_the_user_has_made_span_hosts(network: dict) -> None:
-    situation = FRESH._replace(**CONVERTED, **after("a"))
-    assert plan_undo(shop(), situation, Request()).replaced == ["shop_default"]
-    assert plan_undo(shop(network), situation, Request()).replaced == []
+    placed = situation(**CONVERTED, **after("a"))
+    assert steps(plan_undo(shop(), placed, Request()), RemoveNetworks) == [RemoveNetworks(["shop_default"])]
+    assert steps(plan_undo(shop(network), placed, Request()), RemoveNetworks) == []
 
 
 @pytest.mark.parametrize("words", ["b=db a", "a b"])
 def test_undo_needs_force_while_another_host_runs_a_service(words: str) -> None:
-    with pytest.raises(Failure, match=r"(?s)other hosts run db.*add --force"):
-        plan_undo(shop(), FRESH._replace(**after(words)), Request())
+    (risk,) = plan_undo(shop(), situation(**after(words)), Request()).risks
+    assert "other hosts run db" in risk.text
+
+
+def test_undo_in_a_copy_starts_nothing() -> None:
+    assert steps(plan_undo(shop(), situation(**copied("a")), Request()), StartServices) == []
 
 
 @pytest.mark.parametrize(
-    ("network", "situation", "expected"),
+    ("network", "fields", "expected"),
     [
         ({}, {}, ["web"]),
         ({"driver": "weavemesh"}, {}, ["web"]),
@@ -182,79 +223,46 @@ def test_undo_needs_force_while_another_host_runs_a_service(words: str) -> None:
         (FIXED, {}, []),
     ],
 )
-def test_ports_without_an_address_depend_on_the_gateway_bridge(network: dict, situation: dict, expected: list) -> None:
+def test_ports_without_an_address_depend_on_the_gateway_bridge(network: dict, fields: dict, expected: list) -> None:
     project = shop(network, web={"ports": [{"target": 80}]}, db={"ports": [{"target": 5432, "host_ip": "127.0.0.1"}]})
-    assert publishers(project, plan("a", project, **situation), FRESH._replace(**situation)) == expected
+    assert steps(plan("a", project, **fields), PrepareGateway) == [PrepareGateway(expected)]
 
 
 def test_a_host_whose_last_service_has_left_the_file_does_not_get_the_rest() -> None:
-    assert plan("", shop(web=None), **after("b=web a")).applied.placement == {"db": ["a"]}
+    assert plan("", shop(web=None), **after("b=web a")).contents.applied.placement == {"db": ["a"]}
 
 
-def test_services_keep_their_positions_when_others_come_and_go() -> None:
-    result = plan("a", shop(db=None, api={}, cache={}), **after("a"))
-    assert result.applied.positions == {"default": {"web": 2, "api": 1, "cache": 3}}
+def test_a_departed_service_keeps_its_position_and_regains_it() -> None:
+    project = shop(api={})
+    assert positions("b=db a", project, **after("a")) == {"db": 1, "web": 2, "api": 3}
+    assert positions("a", project, **after("b=db a", project, **after("a"))) == {"db": 1, "web": 2, "api": 3}
+
+
+def test_a_departed_services_position_is_reused_only_to_save_a_slot() -> None:
+    full = {f"s{number}": {} for number in range(SLOT_SIZE - 2)}
+    found = positions("b=db a", shop(**full, first={}, second={}), **after("a", shop(**full)))
+    assert ("db" in found, found["first"], found["second"]) == (False, 1, SLOT_SIZE + 1)
 
 
 def test_an_image_that_another_hosts_service_builds_is_still_built_here() -> None:
     project = shop(web={"build": {}}, worker={"image": "web"})
-    assert "build" not in plan("a=worker b", project).services["web"]
+    assert "build" not in plan("a=worker b", project).contents.services["web"]
 
 
-@pytest.mark.parametrize("networks", [BRIDGE["networks"], {}, {"shop_default": {"Id": "new", "Driver": "weavenet"}}])
+@pytest.mark.parametrize("networks", [BRIDGE["networks"], {}, {"shop_default": DockerNetwork("new", "weavenet", {})}])
 def test_containers_are_recreated_wherever_a_conversion_was_interrupted(networks: dict) -> None:
-    situation = DB_HERE | {"networks": networks}
-    assert outdated(shop(), plan("a", **situation), FRESH._replace(**situation)) == ["db"]
-
-
-def test_a_repeated_command_recreates_nothing() -> None:
-    situation = DB_HERE | CONVERTED
-    assert outdated(shop(), plan("a", **situation), FRESH._replace(**situation)) == []
+    assert steps(plan("a", networks=networks, **here()), RecreateServices)[0].services == ["db"]
 
 
 def test_a_move_from_an_unreachable_host_says_what_to_do_on_its_return() -> None:
-    situation = after("b=web a") | {"hosts": HOSTS[:1]}
-    assert "Not connected: b." in list(summary(plan("a", **situation), FRESH._replace(**situation), Request()))[-1]
-
-
-def test_undo_in_a_copy_starts_nothing() -> None:
-    situation = FRESH._replace(stored=after("a")["stored"])
-    assert plan_undo(shop(), situation, Request(is_forced=True)).here == []
+    fields = after("b=web a") | {"hosts": [HOSTS[0], replace(HOSTS[1], is_connected=False)]}
+    assert "Not connected: b." in list(summary(plan("a", **fields), situation(**fields)))[-1]
 
 
 @pytest.mark.parametrize(
-    ("condition", "is_required", "met"),
-    [
-        ("service_started", True, "starting ready unhealthy completed"),
-        ("service_healthy", True, "ready"),
-        (COMPLETED, True, "completed"),
-        ("service_healthy", False, "ready unhealthy completed stopped unreachable"),
-        (COMPLETED, False, "completed stopped unreachable"),
-    ],
+    ("words", "command"), [("a=db b", "compose-up a=db b"), ("b=db a", "compose-up --force b=db a")]
 )
-def test_conditions_are_met_only_on_the_chosen_hosts(condition: str, is_required: bool, met: str) -> None:
-    need = Need("db", ["b"], condition, is_required)
-    states = ("starting", "ready", "unhealthy", "completed", "stopped", "unreachable")
-    assert [state for state in states if need.is_met({"db": [{"Host": "b", "State": state}]})] == met.split()
-    assert need.is_met({"db": [{"Host": "c", "State": met.split()[0]}]}) != is_required
-
-
-def test_nothing_waits_for_what_no_host_reports() -> None:
-    need = Need("db", ["b"], COMPLETED, True)
-    assert not why_unobservable(shop(), need, ["default"], HOSTS)
-    assert "no network" in why_unobservable(shop(), need, [], HOSTS)
-    assert "0.9.0" in why_unobservable(shop(), need, ["default"], [HOSTS[1] | {"Version": "0.9.0"}])
-    assert "no replicas" in why_unobservable(shop(db={"scale": 0}), need, ["default"], HOSTS)
-
-
-@pytest.mark.parametrize("need", [Need("db", ["b"], "service_healthy", True), Need("db", ["c"], COMPLETED, True)])
-def test_a_host_of_0_9_0_hides_only_its_own_jobs(need: Need) -> None:
-    assert not why_unobservable(shop(), need, ["default"], [HOSTS[1] | {"Version": "0.9.0"}])
-
-
-def test_dependencies_on_this_host_are_left_to_compose() -> None:
-    depends_on = {name: {"condition": COMPLETED} for name in ("db", "cache", "inactive")}
-    project = shop(web={"depends_on": depends_on}, cache={})
-    result = plan("b=db a", project)
-    assert needs_of(project, result.applied, "web") == [Need("db", ["b"], COMPLETED, True)]
-    assert with_dependencies(project, ["web"], result.here) == ["web", "cache"]
+def test_other_hosts_are_told_to_force_only_a_move(words: str, command: str) -> None:
+    fields = here(volume="other") | on("c", "web", is_on_network=False)
+    *hosts, _, last = summary(plan(words, request={"is_forced": True}, **fields), situation(**fields))
+    assert (len(hosts), last) == (2, f"  weave {command}")

@@ -23,7 +23,7 @@ def test_only_writable_mounts_of_the_machines_data_are_reported(tmp_path: Path) 
         "linked": {"type": "bind", "source": f"{tmp_path}/link/data"},
         "device": {"type": "volume", "source": "bound"},
     }
-    volumes = {"plain": {}, "bound": {"driver_opts": {"o": "bind", "device": "/srv"}}}
+    volumes = {"plain": {"name": "plain"}, "bound": {"name": "bound", "driver_opts": {"o": "bind", "device": "/srv"}}}
     services = {name: {"volumes": [mount]} for name, mount in mounts.items()}
     reported = outside_mounts(Project({"name": "shop", "services": services, "volumes": volumes}), tmp_path)
     assert list(reported) == [f"sibling: {tmp_path}-data", f"linked: {tmp_path}/link/data", "device: /srv"]

@@ -1,0 +1,180 @@
+"""Collects the evidence of where each service's data is. It performs no I/O; `moves.py` draws the conclusions.
+
+The evidence is this host's containers, volumes and directories, the other hosts' containers, and the placement that
+this host last applied or that `weave.yaml` has. A service that is new to this host inherits the evidence of the
+services that have left the file and that it may succeed, because it may have been renamed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from adapters.command.compose import data
+from adapters.command.compose.data import Kind, Storage
+from adapters.command.compose.placement import hosts_in, place, services_in
+from adapters.command.compose.project import Project
+from adapters.command.compose.situation import RUNNING, Replica, Situation
+from adapters.command.compose.stored import DataRecord, Placement
+
+DEPARTED_MAX = 64
+"""How many services that have left the file keep their `DataRecord`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Whereabouts:
+    """What this host knows about the data of one service. The sets are of hosts."""
+
+    service: str
+    former_names: tuple[str, ...]
+    """The services that it may succeed."""
+    storage: tuple[Storage, ...]
+    """It may be empty, if only other hosts know of data."""
+    containers: tuple[Replica, ...]
+    """On all hosts, including this one."""
+    applied: frozenset[str]
+    """Where this host's last run placed it; empty if it is new to this host."""
+    stored: frozenset[str]
+    """Where `weave.yaml` places it, if this host has never applied a placement."""
+    overruled: frozenset[str]
+    """The other hosts whose containers this host's last run has accepted as not in use."""
+    has_files_here: bool
+    """It is new to this host's placement, but a volume or the files of a directory show that it may have run here."""
+
+    @property
+    def placed(self) -> frozenset[str]:
+        """The hosts of its previous placement."""
+        return self.applied or self.stored
+
+    @property
+    def with_container(self) -> frozenset[str]:
+        """The hosts that have a container of it."""
+        return frozenset(container.host for container in self.containers)
+
+    @property
+    def running(self) -> frozenset[str]:
+        """The hosts on which it is known to run."""
+        return frozenset(container.host for container in self.containers if container.state in RUNNING)
+
+
+def whereabouts(project: Project, service: str, words: Sequence[str], situation: Situation) -> Whereabouts | None:
+    """Return the evidence for a service under the placement `words`; None if it has no data."""
+    storage, replicas = data.data_of(project, service, situation), situation.replicas.get(service, ())
+    # This host may lack the image, which can declare volumes. Other hosts take shared storage for data.
+    is_reported = any(replica.has_data for replica in replicas)
+    if not storage and (not is_reported or data.is_on_shared_storage(project, service, situation)):
+        return None
+    own_containers = _containers(project, service, situation)
+    is_new = not _applied_hosts(service, situation)
+    former_names = _predecessors(project, storage, words, situation) if is_new and not own_containers else []
+    containers = (*own_containers, *(it for name in former_names for it in _containers(project, name, situation)))
+    stored = {} if situation.applied else place((service, *former_names), situation.stored.placement)
+    return Whereabouts(
+        service=service,
+        former_names=tuple(former_names),
+        storage=tuple(storage),
+        containers=containers,
+        applied=frozenset(host for name in (service, *former_names) for host in _applied_hosts(name, situation)),
+        stored=frozenset(host for name in former_names or [service] for host in stored.get(name, ())),
+        overruled=_overruled(service, containers, situation),
+        has_files_here=is_new and _has_files_here(service, storage, containers, situation),
+    )
+
+
+def data_records(
+    project: Project, found: Sequence[Whereabouts], placement: Placement, situation: Situation
+) -> dict[str, DataRecord]:
+    """Return what the host's file remembers once a placement is accepted."""
+    earlier = _records(situation)
+    succeeded = [name for evidence in found for name in evidence.former_names]
+    departed = [name for name in earlier if name not in placement and name not in succeeded]
+    records = {name: earlier[name] for name in departed[-DEPARTED_MAX:]}
+    for evidence in found:
+        name, hosts = evidence.service, placement[evidence.service]
+        former_names = (*evidence.former_names, *(earlier[name].former_names if name in earlier else ()))
+        records[name] = DataRecord(
+            hosts=hosts,
+            storage=sorted({storage.identity for storage in evidence.storage}),
+            overruled=sorted(evidence.with_container - {*hosts, situation.me}),
+            former_names=[it for it in dict.fromkeys(former_names) if _is_orphaned(project, it, situation)],
+        )
+    return records
+
+
+def _is_orphaned(project: Project, service: str, situation: Situation) -> bool:
+    return service not in project.services and bool(project.containers_of(service, situation.containers))
+
+
+def _containers(project: Project, service: str, situation: Situation) -> list[Replica]:
+    own = (
+        Replica(situation.me, container.name, "ready" if container.state.is_running else "stopped")
+        for container in project.containers_of(service, situation.containers)
+    )
+    return [*own, *situation.replicas.get(service, ())]
+
+
+def _records(situation: Situation) -> dict[str, DataRecord]:
+    return dict(situation.applied.data or {}) if situation.applied else {}
+
+
+def _applied_hosts(service: str, situation: Situation) -> list[str]:
+    """Return where this host last placed a service, which may have left the file since."""
+    applied = situation.applied
+    if applied is None:
+        return []
+    record = _records(situation).get(service)
+    hosts = applied.placement.get(service) or (record.hosts if record else ())
+    # This host may have been renamed since.
+    return [situation.me if host == applied.host else host for host in hosts]
+
+
+def _overruled(service: str, containers: Sequence[Replica], situation: Situation) -> frozenset[str]:
+    if record := _records(situation).get(service):
+        return frozenset(record.overruled)
+    # 0.10.0 did not record this, and accepted all others wherever it found a container of its own.
+    hosts = frozenset(container.host for container in containers)
+    is_from_0_10 = situation.applied is not None and situation.applied.data is None
+    return hosts if is_from_0_10 and situation.me in hosts else frozenset()
+
+
+def _has_files_here(
+    service: str, storage: Sequence[Storage], containers: Sequence[Replica], situation: Situation
+) -> bool:
+    kinds = {item.kind for item in storage if item.is_here}
+    if Kind.VOLUME in kinds:
+        # A project that was spread by hand, with `scale: 0`, has unused volumes on each host.
+        return not any(container.is_on_network for container in containers)
+    # Unlike volumes, directories are copied along with the project.
+    stored_hosts = place([service], situation.stored.placement)[service]
+    is_placed_elsewhere = bool(containers) or (bool(stored_hosts) and situation.me not in stored_hosts)
+    return bool(kinds) and not is_placed_elsewhere
+
+
+def _predecessors(
+    project: Project, storage: Sequence[Storage], words: Sequence[str], situation: Situation
+) -> list[str]:
+    """Return the services that have left the file, and that had some of this storage or may have had."""
+    if project.is_partial:
+        # They may only belong to another profile.
+        return []
+    placed = situation.applied.placement if situation.applied else services_in(*situation.stored.placement)
+    named = hosts_in((*words, *situation.stored.placement))
+    # Any other host may run an unrelated project of the same name.
+    elsewhere = (name for name, replicas in situation.replicas.items() if any(it.host in named for it in replicas))
+    here = filter(None, map(project.service_of, situation.containers))
+    known = dict.fromkeys((*here, *placed, *_records(situation), *elsewhere))
+    identities = {item.identity for item in storage}
+    return [name for name in known if name not in project.services and _may_have(project, name, identities, situation)]
+
+
+def _may_have(project: Project, departed: str, identities: set[str], situation: Situation) -> bool:
+    if project.containers_of(departed, situation.containers):
+        return any(storage.identity in identities for storage in data.data_of(project, departed, situation))
+    record = _records(situation).get(departed)
+    if record and record.storage:
+        return not identities.isdisjoint(record.storage)
+    if record or any(replica.has_data for replica in situation.replicas.get(departed, ())):
+        return True
+    # Only a placement that records data shows that a service had none.
+    applied = situation.applied
+    return applied is None or applied.data is None or departed not in applied.placement

@@ -1,0 +1,128 @@
+"""Tests how `weave compose-up` reads and writes its files. The samples were written by 0.10.0, and never change.
+
+`tests/docker/versions/test_compose_up_files.py` checks what the real Compose makes of the files.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import stat
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from adapters.command.compose import files, host_directory
+from adapters.command.compose.stored import Applied, Stored
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.storage import HostPath
+from tests.unit.adapters.command.compose.situations import NAMED, bind, plan, shop
+
+SAMPLES = Path(__file__).with_name("samples-0.10.0")
+SAMPLE_PROJECT = shop(web={"volumes": [NAMED | {"read_only": True}]})
+OVERRIDE_OF_0_9 = "# Written by 'weave compose-override'.\nnetworks: {default: {driver: weavenet}}\n"
+
+
+class PlainVariables:
+    """Stands in for Compose, for a `.env` without quotes or references."""
+
+    def variables(self, *names: str) -> list[str]:
+        lines = files.ENV.read_text().splitlines() if files.ENV.exists() else []
+        values = dict(line.split("=", 1) for line in lines)
+        return [values.get(name, "") for name in names]
+
+
+@pytest.fixture(autouse=True)
+def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "shop").mkdir()
+    monkeypatch.chdir(tmp_path / "shop")
+    monkeypatch.setenv("PWD", str(tmp_path / "shop"))
+    for module in (files, host_directory):
+        monkeypatch.setattr(module, "HOST_DIRECTORY", tmp_path)
+    Path("compose.yaml").touch()
+
+
+def convert(words: str = "a=db b", project: object = SAMPLE_PROJECT, **fields: object) -> files.ProjectFiles:
+    found = files.ProjectFiles(PlainVariables())
+    result = plan(words, project, stored=found.stored, applied=files.read_applied("shop"), **fields)
+    found.save(found.overrides("shop", result.contents))
+    return found
+
+
+def install_samples() -> None:
+    shutil.copy(SAMPLES / "weave.yaml", "weave.yaml")
+    shutil.copy(SAMPLES / "shop.yaml", host_directory.host_file("shop"))
+
+
+def test_the_files_of_0_10_0_are_read_and_weave_yaml_stays_as_it_is() -> None:
+    install_samples()
+    assert files.read_applied("shop") == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}})
+    assert convert("").stored == Stored("shop", ["a=db", "b"], ["shop_data"], default_files=True)
+    assert Path("weave.yaml").read_text() == (SAMPLES / "weave.yaml").read_text()
+
+
+def test_the_keys_of_a_later_version_are_kept_with_their_types() -> None:
+    install_samples()
+    later = "  later:\n    count: 3\n    flag: true\n    text: '4'\n"
+    paths = {"x-weave:\n": Path("weave.yaml"), "x-weave-host:\n": host_directory.host_file("shop")}
+    for key, path in paths.items():
+        path.write_text(path.read_text().replace(key, key + later))
+    convert("a")
+    assert [later in path.read_text() for path in paths.values()] == [True, True]
+
+
+def test_the_hosts_file_gives_back_what_was_written_and_shows_compose_no_variable() -> None:
+    fields = {"paths": {"/srv/$HOME": HostPath("/srv/$HOME")}}
+    project = shop(db=bind("/srv/$$HOME"))
+    convert("a", project, **fields)
+    expected = plan("a", project, **fields).contents.applied
+    assert files.read_applied("shop").data["db"] == replace(expected.data["db"], overruled=[], former_names=[])
+    assert "/srv/$$HOME" in host_directory.host_file("shop").read_text()
+
+
+@pytest.mark.parametrize("has_second_name", [False, True])
+def test_a_private_env_stays_private(has_second_name: bool) -> None:
+    files.ENV.write_text("PASSWORD=secret\n")
+    files.ENV.chmod(0o600)
+    if has_second_name:
+        os.link(files.ENV, "other")
+    found = convert()
+    assert stat.S_IMODE(files.ENV.stat().st_mode) == 0o600
+    assert not has_second_name or "weave.yaml" in Path("other").read_text()
+    found.remove("shop")
+    assert (files.ENV.read_text(), stat.S_IMODE(files.ENV.stat().st_mode)) == ("PASSWORD=secret\n", 0o600)
+
+
+def test_an_override_that_is_added_after_a_takeover_is_read() -> None:
+    Path("weave.yaml").write_text(OVERRIDE_OF_0_9)
+    files.ENV.write_text("COMPOSE_FILE=compose.yaml:weave.yaml\n")
+    convert()
+    Path("compose.override.yaml").touch()
+    assert convert().own == ["compose.yaml", "compose.override.yaml"]
+
+
+def test_an_override_that_the_users_list_omits_stays_unread_and_is_named() -> None:
+    Path("weave.yaml").write_text(OVERRIDE_OF_0_9)
+    files.ENV.write_text("COMPOSE_FILE=compose.yaml:weave.yaml\n")
+    Path("compose.override.yaml").touch()
+    found = convert()
+    assert found.own == ["compose.yaml"]
+    assert "does not read compose.override.yaml" in "".join(found.notes())
+
+
+def test_the_advice_to_rename_an_override_loses_no_file_and_breaks_no_list() -> None:
+    files.ENV.write_text("COMPOSE_FILE=compose.yaml:compose.override.yml:compose.override.yaml\n")
+    for name in ("compose.override.yml", "compose.override.yaml"):
+        Path(name).touch()
+    (note,) = convert().notes()
+    assert "merge it into compose.override.yaml and delete it, change its name in COMPOSE_FILE" in note
+
+
+@pytest.mark.parametrize(
+    "text", ["x-weave: {placement: a}", "x-weave: [a]", "x-weave: {project: a}\nnetworks: [a]", "{"]
+)
+def test_a_damaged_weave_yaml_is_refused(text: str) -> None:
+    Path("weave.yaml").write_text(text)
+    with pytest.raises(Failure, match="repair it"):
+        convert()
