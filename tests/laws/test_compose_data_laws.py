@@ -1,0 +1,257 @@
+"""The rule of `weave compose-up`: a service never starts on other storage than it last used, unless that was forced.
+
+A user types commands on three modelled hosts, in any order. The real plan and runner act on each. What is expected
+comes from the model's own history of the database, and never from the product's files or evidence.
+
+The only excuses are those that the manual lists under "What the command cannot know".
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass, field, replace
+
+from hypothesis import settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+
+from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks
+from adapters.command.compose.runner import Runner
+from adapters.command.compose.situation import Host, Image, Replica, Situation
+from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway
+from adapters.command.compose.stored import Contents
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
+from tests.laws.compose_model import ANONYMOUS, NETWORK, ModelHost
+
+HOSTS = "abc"
+SOURCES = ("shop_data", "/shop/data", "/srv/db", "/etc/letsencrypt", "/shop/app.sqlite", ANONYMOUS)
+PLACED = ("compose.yaml", "weave.yaml", "this host's file")
+CHECKS = (CheckFiles, CheckDriver, PrepareGateway)
+"""These steps touch nothing that the model has."""
+any_host = st.sampled_from(HOSTS)
+
+
+@dataclass
+class Memory:
+    """What one host could have learned about the database when it last stored a placement."""
+
+    placed_on: str = ""
+    name: str = ""
+    """What the database was called."""
+    containers_on: set[str] = field(default_factory=set)
+
+
+class ThreeHosts(RuleBasedStateMachine):
+    """The project has a database, whose name and storage change, and `web`, which has no data."""
+
+    @initialize(source=st.sampled_from(SOURCES), first=st.sampled_from(("a", "a", "")), has_variable=st.booleans())
+    def install(self, source: str, first: str, has_variable: bool) -> None:
+        self.db, self.sources, self.edits = "db", {"db": source, "web": ""}, 0
+        self.hosts = {name: ModelHost(name, self.sources, self._check_start, self._check_save) for name in HOSTS}
+        self.memory = {name: Memory() for name in HOSTS}
+        self.in_weave_yaml = dict.fromkeys(HOSTS, "")
+        self.in_use: dict[str, str] = {}
+        """The storage that the database last used, by host."""
+        self.volumes: set[tuple[str, str]] = set()
+        self.is_forced = self.is_plain_compose = False
+        if first:
+            # As with `DATA=/srv/live docker compose up -d`
+            self.sources["db"] = "/srv/live" if has_variable else source
+            self.hosts[first](PLACED[:1], "up")
+            self.sources["db"] = source
+
+    @rule(at=any_host, db_on=st.sampled_from((*HOSTS, *HOSTS, "ab")), web_on=any_host, force=st.booleans())
+    def place(self, at: str, db_on: str, web_on: str, force: bool) -> None:
+        if self._compose_up(at, self._request(db_on, web_on, force)):
+            plan = self._plan(self.hosts[at], Request())
+            assert not plan.risks, "a repeated command needs --force"
+
+    @rule(order=st.permutations(HOSTS), db_on=any_host, force=st.booleans())
+    def place_everywhere(self, order: list[str], db_on: str, force: bool) -> None:
+        for at in order:
+            self._compose_up(at, self._request(db_on, "b", force))
+
+    @rule(at=any_host, db_on=any_host, force=st.booleans(), steps=st.integers(1, 7), resumes=st.booleans())
+    def place_and_kill(self, at: str, db_on: str, force: bool, steps: int, resumes: bool) -> None:
+        request = self._request(db_on, "b", force)
+        rivals = self._running() - {at, db_on}
+        if self._compose_up(at, request, killed_after=steps) and resumes:
+            assert self._compose_up(at, request) or rivals, "the command cannot be resumed"
+
+    @rule(at=any_host)
+    def repeat(self, at: str) -> None:
+        self._compose_up(at, Request())
+
+    @rule(at=any_host, verb=st.sampled_from(("up", "up", "stop", "down")))
+    def compose(self, at: str, verb: str) -> None:
+        host = self.hosts[at]
+        if not host.is_on or (host.contents is None and verb == "up") or host.is_unfinished:
+            return
+        self.is_plain_compose = True
+        with contextlib.suppress(Failure):
+            host(PLACED if host.contents else PLACED[:1], verb, *([self.db] if verb == "stop" else []))
+        self.is_plain_compose = False
+        if not self._has_container(at) and self.in_use.get(at) != self.sources[self.db]:
+            # Only the container knew of its anonymous volume, or of the shell's variable.
+            self.in_use.pop(at, None)
+
+    @rule(source=any_host, to=any_host)
+    def copy_the_directory(self, source: str, to: str) -> None:
+        if self.hosts[source].contents and not self.hosts[to].contents:
+            self.hosts[to].stored = self.hosts[source].stored
+            self.in_weave_yaml[to] = self.in_weave_yaml[source]
+        self.hosts[to].paths_with_files |= {it for it in self.hosts[source].paths_with_files if "/shop/" in it}
+
+    @rule()
+    def rename(self) -> None:
+        self.edits += 1
+        old, self.db = self.db, f"db{self.edits}"
+        self.sources[self.db] = self.sources.pop(old)
+
+    @precondition(lambda self: all(self.memory[at].name == self.db for at in HOSTS))
+    @rule(source=st.sampled_from(SOURCES[:-1]))
+    def edit_the_mount(self, source: str) -> None:
+        self.edits += 1
+        self.sources[self.db], self.in_use = f"{source}{self.edits}", {}
+        for at, host in self.hosts.items():
+            if host.is_on and self._running() <= set(self.memory[at].placed_on) and at in self._running():
+                assert self._compose_up(at, Request()), "an edited mount needs --force"
+        # Until a host has seen the new storage, it cannot recognise it under another name.
+        for at in HOSTS:
+            self._compose_up(at, Request())
+
+    @rule(at=any_host)
+    def switch_power(self, at: str) -> None:
+        self.hosts[at].is_on = not self.hosts[at].is_on
+
+    @invariant()
+    def no_volume_is_deleted(self) -> None:
+        volumes = {(at, name) for at, host in self.hosts.items() for name in host.volumes}
+        assert self.volumes <= volumes, "a volume was deleted"
+        self.volumes = volumes
+
+    @invariant()
+    def no_storage_has_two_writers(self) -> None:
+        for host in self.hosts.values():
+            used = [it.storage for it in host.by_service.values() if it.is_running and it.storage]
+            assert len(used) == len(set(used)), "two containers run on the same storage"
+
+    def _check_start(self, host: ModelHost, service: str) -> None:
+        if service == "web":
+            return
+        at, storage, memory = host.name, host.by_service[service].storage, self.memory[host.name]
+        if self.is_plain_compose:
+            assert (at in memory.placed_on, service) == (True, memory.name), "Compose starts what is not placed here"
+        elif self.in_use and self.in_use.get(at) != storage and not self.is_forced:
+            assert at in self.in_use or not self._witnesses(at), "it starts on a host without its data"
+            assert at not in self.in_use, "it starts on other storage of the same host"
+        kept = (other for other in self.in_use if other in self._running() or other in memory.placed_on)
+        self.in_use = {other: self.in_use[other] for other in kept} | {at: storage}
+
+    def _check_save(self, host: ModelHost, contents: Contents) -> None:
+        at, placed_on = host.name, "".join(contents.applied.placement[self.db])
+        before = self.memory[at]
+        if self.is_forced:
+            # The user has given up all data but that of the new hosts.
+            self.in_use = {it: storage for it, storage in self.in_use.items() if it in placed_on and it != at}
+        elif placed_on != before.placed_on and self.in_use:
+            if at in placed_on and at not in self.in_use:
+                assert not self._witnesses(at), "a host takes the database without its data"
+                assert not before.placed_on or at in before.placed_on, "a host takes what it has placed elsewhere"
+            if at in self.in_use and at not in placed_on:
+                assert self._may_be_a_copy(at), "a host gives the database away without its data"
+        containers_on = {other for other in HOSTS if self._has_container(other)}
+        self.memory[at], self.in_weave_yaml[at] = Memory(placed_on, self.db, containers_on), placed_on
+
+    def _witnesses(self, at: str) -> list[str]:
+        """Return the hosts whose containers show this one that the data is there."""
+        memory = self.memory[at]
+        others = (other for other in self.in_use if other != at and self._has_container(other))
+        is_replica = at in memory.placed_on
+        return [
+            other
+            for other in others
+            if not (is_replica and other in memory.placed_on)
+            if other not in memory.containers_on or (other in self._running() and self.hosts[other].is_on)
+        ]
+
+    def _may_be_a_copy(self, at: str) -> bool:
+        """After `down`, files on a host that was never placed look like a copy of those that are said to be in use."""
+        is_elsewhere = at not in (self.in_weave_yaml[at] or at) or any(map(self._has_container, HOSTS))
+        return is_elsewhere and not self._has_container(at) and not self.memory[at].placed_on
+
+    def _has_container(self, at: str) -> bool:
+        return any(service != "web" for service in self.hosts[at].by_service)
+
+    def _running(self) -> set[str]:
+        containers = ((at, *item) for at, host in self.hosts.items() for item in host.by_service.items())
+        return {at for at, service, container in containers if service != "web" and container.is_running}
+
+    def _request(self, db_on: str, web_on: str, force: bool) -> Request:
+        services = {at: [self.db] * (at in db_on) + ["web"] * (at == web_on) for at in HOSTS}
+        return Request([f"{at}={','.join(names)}" for at, names in services.items()], is_forced=force)
+
+    def _compose_up(self, at: str, request: Request, killed_after: int | None = None) -> bool:
+        """Return whether the command has accepted the request."""
+        host = self.hosts[at]
+        if not host.is_on:
+            return False
+        try:
+            plan = self._plan(host, request)
+            refuse_risks(plan, request)
+        except Failure:
+            is_new = not any(it.contents or it.volumes or it.paths_with_files for it in self.hosts.values())
+            assert not is_new or sum(self.db in word for word in request.words) != 1, "a new installation is refused"
+            return False
+        self.is_forced = request.is_forced
+        steps = [step for step in plan.steps if not isinstance(step, CHECKS)]
+        Runner(host, host, host, host.project, at).run(steps[:killed_after])
+        self.is_forced = False
+        if killed_after is None:
+            running = {name for name, container in host.by_service.items() if container.is_running}
+            assert running & set(self.sources) == set(plan.contents.applied.here)
+        return True
+
+    def _plan(self, host: ModelHost, request: Request) -> Plan:
+        paths = {*self.sources.values(), *(container.storage for container in host.by_service.values())}
+        situation = Situation(
+            me=host.name,
+            hosts=[Host(at, other.is_on, "0.11.0") for at, other in self.hosts.items()],
+            replicas=self._replicas(host),
+            stored=host.stored,
+            stored_networks={},
+            applied=host.contents and host.contents.applied,
+            containers=host.containers(),
+            other_starts=(),
+            networks={NETWORK: host.network} if host.network else {},
+            volumes={name: Volume(name) for name in host.volumes},
+            images=dict.fromkeys(self.sources, Image("image")),
+            paths={
+                path: HostPath(
+                    path, PathKind.FILE if "sqlite" in path else PathKind.DIRECTORY, path in host.paths_with_files
+                )
+                for path in paths
+            },
+            directories=Directories("/shop"),
+        )
+        return plan_up(host.project, situation, request)
+
+    def _replicas(self, host: ModelHost) -> dict[str, list[Replica]]:
+        """Return the other hosts' records, which outlast their being off."""
+        replicas: dict[str, list[Replica]] = {}
+        for other in (other for other in self.hosts.values() if other is not host):
+            for service, container in other.by_service.items():
+                state = "unreachable" if not other.is_on else "ready" if container.is_running else "stopped"
+                replica = Replica(other.name, f"shop-{service}-1", state, is_on_network=False)
+                if other.network and other.network.driver != "bridge":
+                    has_data = bool(container.storage) and not container.storage.startswith(("/srv", "/etc"))
+                    replica = replace(
+                        replica, has_data=has_data and "sqlite" not in container.storage, is_on_network=True
+                    )
+                replicas.setdefault(service, []).append(replica)
+        return replicas
+
+
+ThreeHosts.TestCase.settings = settings(max_examples=150, stateful_step_count=25)
+test_a_service_never_starts_on_other_storage_unless_forced = ThreeHosts.TestCase
