@@ -128,6 +128,8 @@ OLDER_VERSIONS = {
 
 LONG = (
     "tests/docker/versions/test_compose_up.py",
+    "tests/docker/versions/test_compose_up_data.py",
+    "tests/docker/versions/test_compose_up_updates.py",
     "tests/chaos/test_fixed_seeds.py",
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",

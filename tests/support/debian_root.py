@@ -80,6 +80,11 @@ def compose() -> Path:
     return directory / "usr/libexec/docker/cli-plugins/docker-compose"
 
 
+def registry() -> Path:
+    """Return the program of Docker's registry. Raises: UnavailableError."""
+    return _unpacked("bookworm", "registry", ("docker-registry",), with_dependencies=False) / "usr/bin/docker-registry"
+
+
 def newest_containerd() -> Path:
     """Return a directory with the newest containerd that Debian has; it runs here, too. Raises: UnavailableError."""
     return _unpacked("sid", "containerd", ("containerd",), with_dependencies=False)

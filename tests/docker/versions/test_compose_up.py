@@ -2,66 +2,21 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import pytest
 import yaml
 
-from tests.docker.versions.docker_pair import Pair, address_of, docker_pair, reboot, remove_containers
+from tests.docker.versions.compose_directory import IDLE, POSTGRES, Directory, on_both
+from tests.docker.versions.compose_directory import launched as launched
+from tests.docker.versions.compose_directory import pair as pair
+from tests.docker.versions.docker_pair import Pair, address_of, reboot
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.applications import applications_image
 from tests.support.busybox import IMAGE
-from tests.support.docker_host import DockerHost, eventually
+from tests.support.docker_host import eventually
 
 FILES = Path(__file__).with_name("compose")
-IDLE = {"image": IMAGE, "command": ["sleep", "100000"], "stop_signal": "SIGKILL"}
-POSTGRES = """PATH=/usr/lib/postgresql/15/bin:$$PATH
-[ -d $$PGDATA ] || { initdb --no-sync -A trust -U shop; echo host all all all trust >>$$PGDATA/pg_hba.conf; }
-exec postgres -c listen_addresses='*' -c fsync=off -k /tmp"""
-
-
-@pytest.fixture(scope="module")
-def launched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
-    with docker_pair("newest", tmp_path_factory.mktemp("compose-up")) as pair:
-        yield pair
-
-
-@pytest.fixture
-def pair(launched: Pair) -> Iterator[Pair]:
-    yield launched
-    remove_containers(launched)
-
-
-class Directory:
-    """A project's directory on one host. In its scripts, `$A` and `$B` are the two hosts."""
-
-    def __init__(self, pair: Pair, index: int, name: str, services: dict) -> None:
-        self.host: DockerHost = pair[index]
-        self._prefix = f"A={pair[0].name} B={pair[1].name}; mkdir -p /var/lib/{name}; cd /var/lib/{name}; "
-        self.write("compose.yaml", json.dumps({"services": services}))
-
-    def __call__(self, script: str) -> str:
-        return self.host("sh", "-ec", self._prefix + script)
-
-    def try_run(self, script: str) -> subprocess.CompletedProcess[str]:
-        return self.host.try_run("sh", "-ec", self._prefix + script)
-
-    def refusal(self, script: str) -> str:
-        result = self.try_run(script)
-        assert result.returncode, result
-        assert "Traceback" not in result.stderr
-        return result.stderr
-
-    def write(self, name: str, text: str) -> None:
-        self.host("sh", "-ec", f"{self._prefix}cat >{name}", data=text.encode())
-
-
-def on_both(pair: Pair, name: str, services: dict) -> tuple[Directory, Directory]:
-    return Directory(pair, 0, name, services), Directory(pair, 1, name, services)
 
 
 def test_postgresql_keeps_its_rows_behind_an_nginx_that_resolves_once(pair: Pair) -> None:
@@ -127,7 +82,9 @@ def test_a_project_of_0_9_0_is_taken_over_without_root_and_no_habit_starts_a_sec
             docker compose up -d""")
     a("docker exec old-db-1 sh -c 'echo orders >/data/file'; weave compose-up $A=db $B")
     user = "HOME=$PWD setpriv --reuid=1000 --regid=1000 --groups=$(stat -c %g /run/docker.sock)"
-    b(f"chown -R 1000:1000 .; {user} weave compose-up $A=db $B")
+    # A colleague owns .env, which the user may write.
+    b(f"chown -R 1000:1000 .; chown 1001 .env; chmod 660 .env; {user} weave compose-up $A=db $B")
+    assert b("stat -c %u:%g:%a .env; echo .env*") == "1001:1000:660\n.env"
     assert a("docker exec old-db-1 cat /data/file") == "orders"
     eventually(lambda: b.host.succeeds("docker", "exec", "old-web-1", "ping", "-c1", "-W1", "store"))
 

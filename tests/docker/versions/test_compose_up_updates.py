@@ -1,0 +1,101 @@
+"""Tests updates of a placed project: of its images from a real registry, of its file, and of weavenet itself."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.docker.versions.compose_directory import IDLE, Directory, on_both
+from tests.docker.versions.compose_directory import launched as launched
+from tests.docker.versions.compose_directory import pair as pair
+from tests.docker.versions.docker_pair import Pair, address_of
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.support import debian_root
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import DockerHost, eventually
+from tests.support.download_cache import UnavailableError
+from tests.support.releases import VERSION_0_10_0, released_archive
+
+REGISTRY = "127.0.0.1:5000"
+REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
+OLD_WEAVE = "PYTHONPATH=/opt/previous python3 -P -m adapters.command.cli"
+
+
+def serve_registry(host: DockerHost, log: Path) -> None:
+    try:
+        program = debian_root.registry().read_bytes()
+    except UnavailableError as error:
+        pytest.skip(f"NO PULL IS TESTED: {error}")
+    host("sh", "-ec", "cat >/tmp/registry; chmod +x /tmp/registry", data=program)
+    host("sh", "-ec", "cat >/tmp/registry.yml", data=REGISTRY_CONFIG.encode())
+    host.spawn("/tmp/registry", "serve", "/tmp/registry.yml", log=log)
+    eventually(lambda: host.succeeds("busybox", "wget", "-qO-", f"http://{REGISTRY}/v2/"))
+
+
+def release(directory: Directory, name: str, script: str) -> None:
+    """Publish an image, and leave this host with the one that it had under that name."""
+    image = f"{REGISTRY}/{name}:1"
+    directory(f"""old=$(docker images -q {image})
+        docker commit -c 'CMD ["sh", "-c", "{script}"]' $(docker create --name base {IMAGE} sh) {image}
+        docker rm base; docker push -q {image}; docker rmi {image}; [ -z "$old" ] || docker tag $old {image}""")
+
+
+def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair: Pair, tmp_path: Path) -> None:
+    web = {"image": f"{REGISTRY}/web:1", "stop_signal": "SIGKILL", "restart": "always", "pull_policy": "missing"}
+    job = {"image": f"{REGISTRY}/job:1"}
+    a = Directory(pair, 0, "app", {"web": web, "job": job, "worker": {"image": f"{REGISTRY}/worker:1"}})
+    serve_registry(a.host, tmp_path / "registry.log")
+    for name, script in {"web": "echo first; sleep 9999", "job": "true", "worker": "sleep 9999"}.items():
+        release(a, name, script)
+    a("weave compose-up $B=worker $A")
+    release(a, "web", "echo second; sleep 9999")
+    assert a("weave compose-up --pull --wait >&2; docker logs app-web-1") == "second"
+    assert a(f"docker images -q {REGISTRY}/worker") == ""
+
+    a("docker compose up -d --pull always")
+    assert "runs-on-" in a.refusal("docker compose run --rm worker")
+    a.try_run("docker compose up -d --scale worker=1")
+    assert a("docker ps -aq -f name=worker") == ""
+
+    release(a, "web", "sleep 3; exit 1")
+    assert "not ready after 15 s: web " in a.refusal("weave compose-up --pull --wait --timeout 15")
+    release(a, "job", "exit 7")
+    assert "job has exited with status 7" in a.refusal("weave compose-up --pull --wait")
+    assert "no service was changed" in a.refusal("sed -i s/job:1/job:2/ compose.yaml; weave compose-up --pull")
+
+
+def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_downgrade(pair: Pair) -> None:
+    certificates = IDLE | {"volumes": ["/etc/letsencrypt:/certificates"]}
+    services = {"db": IDLE | {"volumes": ["data:/data"]}, "proxy": certificates, "api": IDLE}
+    a, b = on_both(pair, "mixed", services, volumes={"data": {}})
+    for directory in (a, b):
+        script = "mkdir /opt/previous; tar -x -C /opt/previous"
+        directory.host("sh", "-ec", script, data=released_archive(VERSION_0_10_0))
+        directory(f"{OLD_WEAVE} compose-up $A=db,proxy $B=proxy,api")
+    a("docker exec mixed-db-1 sh -c 'echo orders >/data/rows'")
+    containers = [directory("docker ps -q") for directory in (a, b)]
+
+    output = a("weave compose-up 2>&1")
+    assert ("note:" in output, "forced:" in output) == (False, False)
+    # The other host gets the new weave.yaml, and has the old host file and command.
+    b.write("weave.yaml", a("cat weave.yaml"))
+    b(f"docker compose up -d; {OLD_WEAVE} compose-up; weave compose-up")
+    a(f"{OLD_WEAVE} compose-up; weave compose-up")
+    assert [directory("docker ps -q") for directory in (a, b)] == containers
+
+    address = address_of(b.host, "mixed-api-1", "mixed_default")
+    for directory in (a, b):
+        directory("""sed -i 's/"db":/"postgres":/' compose.yaml""")
+        assert "neither an image" in directory.refusal("docker compose up -d")
+        assert "may be db under a new name" in directory.refusal("weave compose-up $A=proxy,api $B=proxy,postgres")
+    for directory in (a, b):
+        assert "restart the clients" in directory("weave compose-up $A=postgres,proxy,api $B=proxy 2>&1")
+    assert a("docker exec mixed-postgres-1 cat /data/rows") == "orders"
+    assert a.host.running() == ["mixed-api-1", "mixed-postgres-1", "mixed-proxy-1"]
+
+    b.write("compose.override.yaml", f"services: {{admin: {IDLE}}}")
+    b("weave compose-up $A=postgres,proxy,api $B=proxy,admin")
+    assert address_of(b.host, "mixed-admin-1", "mixed_default") != address
+    b("weave compose-up $A=postgres,proxy $B=proxy,admin,api")
+    assert address_of(b.host, "mixed-api-1", "mixed_default") == address
