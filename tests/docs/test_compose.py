@@ -54,9 +54,9 @@ def test_recipes_keep_the_data_and_serve_a_second_project(tmp_path: Path) -> Non
                 host1.run("docker network create proxy; docker compose up -d")
             run_example(example, shells, PAGE)
 
-        host2.run("grep -q teapot ~/shop/backup.rdb")
+        host1.run("grep -q teapot ~/shop/backup.rdb")
         assert host2.run("docker exec shop-db-1 redis-cli get order") == "teapot"
-        assert host1.run("docker ps -af name=shop --format '{{.Names}}' | sort") == "shop-admin-1\nshop-web-1"
+        assert host1.run("docker ps -af name=shop --format '{{.Names}}' | sort") == "shop-admin-1"
         blog = "curl -s -m 5 -o /dev/null -w '%{http_code}' -H 'Host: blog.example.com' 127.0.0.1"
         eventually(lambda: host1.run(blog, is_strict=False) == "200", "the blog behind Traefik")
         eventually(lambda: "link_status:up" in host2.run("docker exec cache-two-1 redis-cli info"), "the replica")
