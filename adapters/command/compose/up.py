@@ -30,7 +30,7 @@ Planner = Callable[[], tuple[Plan, Situation]]
 
 
 def compose_up(args: list[str]) -> int:
-    """Run the command. Raises: UsageError, Failure."""
+    """Run the command, and return its exit status. Raises: UsageError."""
     parsed = Arguments("compose-up", args)
     parsed.refuse_empty()
     parsed.refuse_with("--undo", "--no-start", "--pull", "--timeout", "--wait")
@@ -56,13 +56,17 @@ def compose_up(args: list[str]) -> int:
         else:
             command.up()
     except (Failure, AgentError) as error:
-        raise Failure(f"weave compose-up: {error}") from error
+        message = str(error)
     except ComposeError as error:
-        raise Failure(f"weave compose-up: the project {error}") from error
+        message = f"the project {error}"
     except OSError as error:
         advice = "repeat this command with sudo" if isinstance(error, PermissionError) else "fix that, and repeat this"
-        raise Failure(f"weave compose-up: {error.filename or 'cannot write'}: {error.strerror}; {advice}") from error
-    return 0
+        message = f"{error.filename or 'cannot write'}: {error.strerror}; {advice}"
+    else:
+        return 0
+    # As a `Failure`, the name of an anonymous volume would be shortened like a container's ID, also in a command.
+    print_stderr(f"weave compose-up: {message}")
+    return 1
 
 
 class _Command:

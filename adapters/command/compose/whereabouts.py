@@ -66,7 +66,7 @@ def whereabouts(project: Project, service: str, words: Sequence[str], situation:
         return None
     own_containers = _containers(project, service, situation)
     is_new = not _applied_hosts(service, situation)
-    former_names = _predecessors(project, storage, words, situation) if is_new and not own_containers else []
+    former_names = _predecessors(project, service, storage, words, situation) if is_new else []
     containers = (*own_containers, *(it for name in former_names for it in _containers(project, name, situation)))
     stored = {} if situation.applied else place((service, *former_names), situation.stored.placement)
     return Whereabouts(
@@ -151,11 +151,11 @@ def _has_files_here(
 
 
 def _predecessors(
-    project: Project, storage: Sequence[Storage], words: Sequence[str], situation: Situation
+    project: Project, service: str, storage: Sequence[Storage], words: Sequence[str], situation: Situation
 ) -> list[str]:
-    """Return the services that have left the file, and that had some of this storage or may have had."""
-    if project.is_partial:
-        # They may only belong to another profile.
+    """Return the services that have left the file, and that had some of a new service's storage or may have had."""
+    # In a partial project, they may only belong to another profile.
+    if project.is_partial or project.containers_of(service, situation.containers):
         return []
     placed = situation.applied.placement if situation.applied else services_in(*situation.stored.placement)
     named = hosts_in((*words, *situation.stored.placement))
@@ -163,18 +163,24 @@ def _predecessors(
     elsewhere = (name for name, replicas in situation.replicas.items() if any(it.host in named for it in replicas))
     here = filter(None, map(project.service_of, situation.containers))
     known = dict.fromkeys((*here, *placed, *_records(situation), *elsewhere))
-    identities = {item.identity for item in storage}
-    return [name for name in known if name not in project.services and _may_have(project, name, identities, situation)]
+    predecessors = []
+    for name in (name for name in known if name not in project.services):
+        identities = _storage_of_departed(project, name, situation)
+        # A guess is not needed once the service runs somewhere.
+        is_guessed = identities is None and not situation.replicas.get(service)
+        if is_guessed or any(item.identity in (identities or ()) for item in storage):
+            predecessors.append(name)
+    return predecessors
 
 
-def _may_have(project: Project, departed: str, identities: set[str], situation: Situation) -> bool:
-    if project.containers_of(departed, situation.containers):
-        return any(storage.identity in identities for storage in data.data_of(project, departed, situation))
-    record = _records(situation).get(departed)
-    if record and record.storage:
-        return not identities.isdisjoint(record.storage)
-    if record or any(replica.has_data for replica in situation.replicas.get(departed, ())):
-        return True
+def _storage_of_departed(project: Project, service: str, situation: Situation) -> Sequence[str] | None:
+    """Return the identities of the storage of a service that has left the file; None if they are not known."""
+    if project.containers_of(service, situation.containers):
+        return [storage.identity for storage in data.data_of(project, service, situation)]
+    if record := _records(situation).get(service):
+        return record.storage or None
+    if any(replica.has_data for replica in situation.replicas.get(service, ())):
+        return None
     # Only a placement that records data shows that a service had none.
     applied = situation.applied
-    return applied is None or applied.data is None or departed not in applied.placement
+    return () if applied is not None and applied.data is not None and service in applied.placement else None

@@ -32,7 +32,8 @@ def test_postgresql_keeps_its_rows_behind_an_nginx_that_resolves_once(pair: Pair
     psql = "docker exec shop-db-1 /usr/lib/postgresql/15/bin/psql -h db -U shop -At postgres -c"
     a(f"docker compose up -d --wait db; {psql} 'CREATE TABLE orders AS SELECT generate_series(1, 42)'")
 
-    assert "without its data: volume " in a.refusal("weave compose-up $A=front $B")
+    volume = a("docker inspect -f '{{range .Mounts}}{{.Name}}{{end}}' shop-db-1")
+    assert f"docker run --rm -v {volume}:/v:ro " in a.refusal("weave compose-up $A=front $B")
     with ThreadPoolExecutor() as pool:
         # Each host waits for the other.
         list(pool.map(lambda directory: directory("weave compose-up $A=db,front $B"), (a, b)))

@@ -22,7 +22,7 @@ from tests.support.busybox import IMAGE
 from tests.support.docker_host import eventually
 
 PSQL = "docker exec pg-db-1 /usr/lib/postgresql/15/bin/psql -h 127.0.0.1 -U shop -At postgres -c"
-SSH = 'ssh() { shift; printf %s "$*" >/tmp/command; gzip -1 | base64 >/tmp/input; }; rm -f /tmp/command'
+SSH = 'ssh() { shift; printf %s "$*" >/tmp/command; base64 >/tmp/input; }; rm -f /tmp/command'
 """The hosts share no files or processes, so the test carries the command and its input across."""
 
 
@@ -33,7 +33,7 @@ def printed_commands(message: str) -> list[str]:
 def copy_succeeds(command: str, source: Directory, target: Directory) -> bool:
     source(f"{SSH}; {command}")
     data = base64.b64decode(source("cat /tmp/input"))
-    target.host("sh", "-ec", "gunzip >/tmp/input", data=data)
+    target.host("sh", "-ec", "cat >/tmp/input", data=data)
     return target.try_run(f"{source('cat /tmp/command')} </tmp/input").returncode == 0
 
 
@@ -106,7 +106,7 @@ STARTS = {
     "name": ("cp prod.env .env; docker compose -p live", "echo COMPOSE_PROJECT_NAME=live >>.env"),
     "shell": ("DATA=./live PASSWORD=real docker compose", "cat prod.env >>.env"),
     "skipped": (
-        "cp prod.env .env; sed s/real/dev/ prod.yaml >compose.override.yaml; docker compose -f compose.yaml",
+        "cp prod.env .env; busybox sed s/real/dev/ prod.yaml >compose.override.yaml; docker compose -f compose.yaml",
         "echo COMPOSE_FILE=compose.yaml >>.env",
     ),
 }

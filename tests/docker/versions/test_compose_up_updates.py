@@ -62,7 +62,7 @@ def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair:
     assert "not ready after 15 s: web " in a.refusal("weave compose-up --pull --wait --timeout 15")
     release(a, "job", "exit 7")
     assert "job has exited with status 7" in a.refusal("weave compose-up --pull --wait")
-    assert "no service was changed" in a.refusal("sed -i s/job:1/job:2/ compose.yaml; weave compose-up --pull")
+    assert "no service was changed" in a.refusal("busybox sed -i s/job:1/job:2/ compose.yaml; weave compose-up --pull")
 
 
 def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_downgrade(pair: Pair) -> None:
@@ -86,7 +86,7 @@ def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_do
 
     address = address_of(b.host, "mixed-api-1", "mixed_default")
     for directory in (a, b):
-        directory("""sed -i 's/"db":/"postgres":/' compose.yaml""")
+        directory("""busybox sed -i 's/"db":/"postgres":/' compose.yaml""")
         assert "neither an image" in directory.refusal("docker compose up -d")
         assert "may be db under a new name" in directory.refusal("weave compose-up $A=proxy,api $B=proxy,postgres")
     for directory in (a, b):
