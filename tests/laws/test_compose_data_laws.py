@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field, replace
 
-from hypothesis import settings
+from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
@@ -113,7 +113,8 @@ class ThreeHosts(RuleBasedStateMachine):
     @rule(source=st.sampled_from(SOURCES[:-1]))
     def edit_the_mount(self, source: str) -> None:
         self.edits += 1
-        self.sources[self.db], self.in_use = f"{source}{self.edits}", {}
+        self.sources[self.db] = f"{source}{self.edits}"
+        self.in_use = dict.fromkeys((*self.in_use, *sorted(self._running())), self.sources[self.db])
         for at, host in self.hosts.items():
             if host.is_on and self._running() <= set(self.memory[at].placed_on) and at in self._running():
                 assert self._compose_up(at, Request()), "an edited mount needs --force"
@@ -153,8 +154,9 @@ class ThreeHosts(RuleBasedStateMachine):
         at, placed_on = host.name, "".join(contents.applied.placement[self.db])
         before = self.memory[at]
         if self.is_forced:
-            # The user has given up all data but that of the new hosts.
-            self.in_use = {it: storage for it, storage in self.in_use.items() if it in placed_on and it != at}
+            # The user has given up the other hosts' data, but one that has not been told keeps using its own.
+            kept = {*placed_on, *self._running()} - {at}
+            self.in_use = {other: storage for other, storage in self.in_use.items() if other in kept}
         elif placed_on != before.placed_on and self.in_use:
             if at in placed_on and at not in self.in_use:
                 assert not self._witnesses(at), "a host takes the database without its data"
@@ -253,5 +255,8 @@ class ThreeHosts(RuleBasedStateMachine):
         return replicas
 
 
-ThreeHosts.TestCase.settings = settings(max_examples=150, stateful_step_count=25)
+# Shrinking takes minutes, and a run is short enough to read as it is.
+ThreeHosts.TestCase.settings = settings(
+    max_examples=150, stateful_step_count=25, phases=[Phase.generate], report_multiple_bugs=False
+)
 test_a_service_never_starts_on_other_storage_unless_forced = ThreeHosts.TestCase

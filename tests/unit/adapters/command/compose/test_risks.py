@@ -89,6 +89,7 @@ RISKY = {
     "a volume that an edit shares": ("", SHARED, after("a=db b"), "db, web share the volume shop_data"),
     # Renamed services
     "renamed, on the old host": ("a=web b", RENAMED, here() | after("a=db b"), "postgres, which may be db under"),
+    "renamed and forced on the new host first": ("a=web b", RENAMED, here() | on("b", "postgres") | after("a"), LEFT),
     "renamed after down": ("a=web b", RENAMED, VOLUME_HERE | after_0_10("a=db b"), MOVE),
     "renamed, on the new host": ("a", RENAMED, after("b=db a"), f"{MOVE} b to a"),
     "renamed after 0.10.0, on the new host": ("a", RENAMED, after_0_10("b=db a"), MOVE),
