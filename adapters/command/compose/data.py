@@ -37,7 +37,7 @@ class Storage:
     target: str
     """The path in the container."""
     is_here: bool = field(default=False, compare=False)
-    """The volume exists on this host, or the path has files."""
+    """The volume exists on this host, or the path shows signs of use."""
 
     @property
     def identity(self) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import stat
+import subprocess
 from collections.abc import Mapping
 from enum import Enum
 from pathlib import Path, PurePath
@@ -40,6 +41,8 @@ NETWORK_FILE_SYSTEMS = (
 )
 PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep", "lost+found")
 """A directory that has only these is as good as empty."""
+CREATION_S = 0.25
+"""How long it may take to check out or copy a configuration file."""
 
 
 class PathKind(Enum):
@@ -57,7 +60,7 @@ class HostPath(NamedTuple):
     """Without symbolic links."""
     kind: PathKind = PathKind.DIRECTORY
     has_files: bool = False
-    """It is not empty, or this user cannot tell."""
+    """The directory is not empty, the file has been written to since it was created, or this user cannot tell."""
     file_system: str = ""
 
 
@@ -129,7 +132,7 @@ def _contents(path: str) -> tuple[PathKind, bool]:
     try:
         status = os.stat(path)
         if stat.S_ISREG(status.st_mode):
-            return PathKind.FILE, status.st_size > 0
+            return PathKind.FILE, status.st_size > 0 and not _is_as_created(path, status.st_mtime)
         if not stat.S_ISDIR(status.st_mode):
             return PathKind.OTHER, False
         with os.scandir(path) as entries:
@@ -139,3 +142,14 @@ def _contents(path: str) -> tuple[PathKind, bool]:
     except OSError:
         # A database typically closes its directory to other users.
         return PathKind.DIRECTORY, True
+
+
+def _is_as_created(path: str, modified_s: float) -> bool:
+    """A container can write to a mounted file only in place, so it has not used one that is as old as its contents."""
+    try:
+        # Python has no statx(2).
+        created_s = float(subprocess.check_output(("stat", "--format=%.3W", path), env={"LC_ALL": "C"}, text=True))
+    except (OSError, subprocess.CalledProcessError, ValueError):
+        return False
+    # It is 0 on a file system that does not record it.
+    return created_s > 0 and modified_s < created_s + CREATION_S

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -54,6 +56,7 @@ def test_paths_are_described_through_links_and_need_not_exist(tmp_path: Path) ->
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
     (tmp_path / "file").write_text("rows")
+    os.utime(tmp_path / "file", (time.time() + 60,) * 2)
     (tmp_path / "link").symlink_to("full")
     os.mkfifo(tmp_path / "pipe")
     inspect, names = PathInspector(), ("placeholder", "link", "missing", "empty", "file", "pipe")
@@ -66,6 +69,15 @@ def test_paths_are_described_through_links_and_need_not_exist(tmp_path: Path) ->
         (f"{tmp_path}/pipe", PathKind.OTHER, False),
     ]
     assert inspect("/proc/missing").file_system == "proc"
+
+
+def test_a_file_that_is_as_it_was_copied_has_not_been_used(tmp_path: Path) -> None:
+    path = tmp_path / "nginx.conf"
+    path.write_text("events {}")
+    os.utime(path, (7, 7))
+    if subprocess.check_output(("stat", "--format=%W", path)) == b"0\n":
+        pytest.skip("this file system does not record when a file was created")
+    assert PathInspector()(str(path))[1:3] == (PathKind.FILE, False)
 
 
 def test_the_last_mount_at_a_path_counts_and_its_name_is_unescaped() -> None:
