@@ -3,10 +3,17 @@
 A target is dialled while it is configured or discovered, unless the peer at that address already has a session (control
 connection) with this host.
 
-**Backoff.** The delay between dials starts at 2 seconds, and each failure multiplies it by 1.5. The delay is capped at
-15 seconds times the number of targets that are down, so a host makes about one dial every 15 seconds in total. The cap
-is never more than 6 minutes. Delays are jittered from half to one and a half times their value, so that the hosts of a
-cluster do not dial simultaneously. A peer that was lost recently has no backoff, and is dialled about once a second.
+**Backoff.** The delay between dials starts at 2 seconds, and each failure multiplies it by 1.5. Delays are jittered
+from half to one and a half times their value, so that the hosts of a cluster do not dial simultaneously. A peer that
+was lost recently has no backoff, and is dialled about once a second. The cap of the delay depends on the target's
+`Prospect`, and is never more than 6 minutes:
+
+- Targets that have answered are capped at 12 seconds. With more than eight such peers down, the cap grows, so that one
+  of them is dialled every 1.5 seconds.
+- Targets that have never answered, but may lead to an unreachable peer, have a separate budget of the same size. To an
+  agent that restarts during a partition, all targets are new.
+- Other targets are capped at 15 seconds times the number of targets that are down, so together they get about one dial
+  every 15 seconds.
 
 **Fast retry.** A new session resets all backoffs, because a partition may have healed. A disconnected peer is dialled
 at once when new facts (replicated records) from that peer arrive, because they prove that the peer is up. If that dial
@@ -34,6 +41,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from core.component import Component
 from core.config import TARGETS_MAX
@@ -58,8 +66,10 @@ RETRY = "mesh/retry"
 WAIT_MIN_MS = 2_000
 WAIT_MAX_MS = 360_000
 DIAL_INTERVAL_MS = 15_000
-"""The long-term interval between dials, across all of a host's unreachable targets. A dial costs one to three packets.
-After a long partition, hosts reconnect within about this time."""
+"""The long-term interval between dials, across all unlikely targets. A dial costs one to three packets."""
+RECONNECT_WAIT_MS, RECONNECT_PEERS_MAX = 12_000, 8
+"""The cap of the backoff for other targets, and the number of their peers up to which it applies. With jitter, a dial
+that times out and the first probes, traffic resumes within 35 seconds after a partition of any length."""
 LOST_MS = 300_000
 """A target is redialled without backoff for this long after it was lost: most partitions are short, and any delay
 prolongs them."""
@@ -88,6 +98,17 @@ SEED_DIALS_MAX, SEED_DIAL_PAUSE_MS = 4, 3_000
 may show that they are already reachable."""
 
 
+class Prospect(Enum):
+    """What a dial to a target may achieve. Each kind has its own budget, so that none slows another."""
+
+    ANSWERED = auto()
+    """It has had a session since this agent started."""
+    MISSING_PEER = auto()
+    """It has not, but a peer that is unreachable may be there."""
+    UNLIKELY = auto()
+    """It has not, and no known peer depends on it. An example is the address of a relayed peer behind a NAT."""
+
+
 @dataclass(slots=True)
 class DialTarget:
     """A dial target and its state."""
@@ -114,6 +135,8 @@ class DialTarget:
     """The state of the fast retry on new facts from its peer: `allowed`, `made` (it was used) or `failed`."""
     lost_ms: int | None = None
     """When the last session of at least `STABLE_MS` with its peer was lost, on the monotonic clock."""
+    has_answered: bool = False
+    """A connection to it has become a session."""
     is_silent: bool = False
     """The last dial failed."""
     is_refused: bool = False
@@ -279,6 +302,7 @@ class Dialler(Component):
                 entry = DialTarget(target, False, self._context.at.mono_ms, is_discovered=True, peer=peer)
                 self._dial_targets[target] = entry
         self._identify_targets()
+        self._shorten_waits()
         self.dial_due()
 
     def _identify_targets(self) -> None:
@@ -374,7 +398,7 @@ class Dialler(Component):
         """Record the peer at a target, and reset all backoffs: a partition may have healed."""
         target = self._by_link.get(link)
         if target is not None:
-            self._dial_targets[target].peer = peer
+            self._dial_targets[target].peer, self._dial_targets[target].has_answered = peer, True
             if self._dial_targets[target].is_named:
                 self._stop_forgetting(peer)
         now = self._context.at.mono_ms
@@ -551,9 +575,44 @@ class Dialler(Component):
             entry.wait_ms = max(LOST_WAIT_MS, LOST_DIAL_GAP_MS * self._waiting)
             entry.due_ms = self._context.at.mono_ms + self._jittered(entry.wait_ms)
             return
-        wait_max_ms = min(DIAL_INTERVAL_MS * max(1, self._waiting), WAIT_MAX_MS)
+        wait_max_ms = self._wait_max_ms(self._prospect(entry))
         entry.wait_ms = min(max(WAIT_MIN_MS, entry.wait_ms * 3 // 2), wait_max_ms)
         entry.due_ms = self._context.at.mono_ms + self._jittered(entry.wait_ms)
+
+    def _shorten_waits(self) -> None:
+        """Apply the lower cap to the targets whose peers have become unreachable."""
+        slow = [
+            entry
+            for entry in self._dial_targets.values()
+            if entry.wait_ms > RECONNECT_WAIT_MS and not entry.is_refused
+            if self._prospect(entry) is Prospect.MISSING_PEER
+        ]
+        wait_max_ms = self._wait_max_ms(Prospect.MISSING_PEER) if slow else 0
+        for entry in slow:
+            if entry.wait_ms > wait_max_ms:
+                entry.wait_ms = wait_max_ms
+                entry.due_ms = min(entry.due_ms, self._context.at.mono_ms + self._jittered(wait_max_ms))
+
+    def _prospect(self, entry: DialTarget) -> Prospect:
+        if entry.has_answered:
+            return Prospect.ANSWERED
+        reached = self._context.network.reached
+        is_missing = (
+            len(reached) < len(self._context.facts.peers()) if entry.peer is None else entry.peer not in reached
+        )
+        return Prospect.MISSING_PEER if is_missing else Prospect.UNLIKELY
+
+    def _wait_max_ms(self, prospect: Prospect) -> int:
+        """Return the cap of the backoff. O(targets)."""
+        if prospect is Prospect.UNLIKELY:
+            return min(DIAL_INTERVAL_MS * max(1, self._waiting), WAIT_MAX_MS)
+        down = OrderedSet(
+            entry.peer or entry.target
+            for entry in self._dial_targets.values()
+            if entry.is_silent and entry.peer not in self._sessions.links and not self.is_served(entry)
+            if self._prospect(entry) is prospect
+        )
+        return min(max(RECONNECT_WAIT_MS, RECONNECT_WAIT_MS * len(down) // RECONNECT_PEERS_MAX), WAIT_MAX_MS)
 
     def _jittered(self, wait_ms: int) -> int:
         return self._context.entropy.randint(wait_ms // 2, wait_ms * 3 // 2)

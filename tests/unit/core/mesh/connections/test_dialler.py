@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from core.effects import Dial
 from core.events import CommandReceived, Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key
@@ -11,6 +13,8 @@ from core.mesh.connections.dialler import (
     EARLY_DIAL_MS,
     LOST_MS,
     LOST_WAIT_MS,
+    RECONNECT_PEERS_MAX,
+    RECONNECT_WAIT_MS,
     REDIAL_MS,
     RETRY,
     STALE_MS,
@@ -136,6 +140,36 @@ def test_maximum_backoff_grows_with_the_number_of_unreachable_targets() -> None:
     assert longest_wait_ms(1) <= DIAL_INTERVAL_MS * 3 // 2 + 500
     assert DIAL_INTERVAL_MS * 2 <= longest_wait_ms(4) <= DIAL_INTERVAL_MS * 6 + 500
     assert longest_wait_ms(30) <= WAIT_MAX_MS * 3 // 2 + 500
+
+
+def dial_times_ms(answered: int, silent: int) -> dict[str, list[int]]:
+    """Return when each target is dialled in five minutes, long after the first `answered` ones were lost."""
+    targets = tuple(f"10.1.0.{number}" for number in range(1, answered + silent + 1))
+    host = Playbook(config(targets=targets))
+    host.start()
+    for link, target in enumerate(targets[:answered], 1):
+        host.happens(LinkUp(LinkId(link), True, HostPort(target, 6783), target))
+        host.hears(link, hello(PeerName(f"02:00:00:00:01:{link:02x}")))
+        host.link_down(link)
+    for target in targets[answered:]:
+        host.happens(DialFailed(target, "connection timed out"))
+    times: dict[str, list[int]] = {target: [] for target in targets}
+    for tick in range(1_200):
+        host.advance(500)
+        dials = list(of(host.fire_timer(RETRY), Dial))
+        for dial in dials:
+            times[dial.target] += [host.now_ms] if tick >= 600 else []
+            dials += of(host.happens(DialFailed(dial.target, "connection timed out")), Dial)
+    return times
+
+
+def test_targets_that_never_answered_do_not_slow_those_that_did() -> None:
+    for times in list(dial_times_ms(RECONNECT_PEERS_MAX, 20).values())[:RECONNECT_PEERS_MAX]:
+        assert max(later - earlier for earlier, later in pairwise(times)) <= RECONNECT_WAIT_MS * 3 // 2 + 500
+
+
+def test_total_rate_of_dials_to_lost_peers_is_bounded() -> None:
+    assert sum(map(len, dial_times_ms(30, 0).values())) < 300, "fewer than one a second"
 
 
 def test_stale_pending_dial_is_restarted_when_gossip_from_the_peer_arrives() -> None:
