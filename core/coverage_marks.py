@@ -83,6 +83,7 @@ MARKS = frozenset(
         "seals.lost",
         "seals.renewed",
         "seals.spent",
+        "sessions.held-link-bypassed",
         "sessions.held-link-expired",
         "sessions.held-link-resumed",
         "sessions.namesake-refused",

@@ -39,6 +39,7 @@ from core.mesh.connections.sparse_graph import SparseGraph
 from core.mesh.connections.subnet_dialler import SubnetDialler
 from core.mesh.gossip.gossip import Gossip
 from core.mesh.gossip.message_relay import Relay
+from core.mesh.routing.held_links import HeldLinks
 from core.mesh.routing.short_ids import ShortIds
 from core.mesh.routing.topology import TIMER as ROUTES
 from core.mesh.routing.topology import Topology
@@ -74,7 +75,15 @@ class Mesh(Component):
         self.relay = Relay(context, self.topology, self.sessions)
         self.short_ids = ShortIds(context)
         self.sparse_graph = SparseGraph(context, self.sessions, self.dialler, self.topology, self.short_ids)
-        self.sessions.listeners = (self.sparse_graph, self.gossip, self.dialler, self.subnet_dialler, self)
+        self.held_links = HeldLinks(context, self.sessions, self.transport_selection, self.topology)
+        self.sessions.listeners = (
+            self.sparse_graph,
+            self.gossip,
+            self.dialler,
+            self.subnet_dialler,
+            self.held_links,
+            self,
+        )
         self._is_alone = False
         self._alone_rounds = 0
         self._has_started = False
@@ -95,6 +104,7 @@ class Mesh(Component):
         self._has_started = True
         context.timer(ALONE, ALONE_MS)
         self.sessions.started()
+        self.held_links.started()
         self.gossip.started()
         if context.is_large and self.topology.refresh():
             # The journal has this host's neighbours, so it need not dial the seed that all hosts share.

@@ -115,6 +115,7 @@ MOVED = build_scenario(
 )
 
 RARE: dict[str, Scenario] = {
+    "sessions.held-link-bypassed": build_scenario(3, 40, (10_000, Kill(C)), (11_000, CutPower(C))),
     "contests.lost": MOVED,
     "contests.silent-holder": MOVED,
     "attachments.settled-within": build_scenario(

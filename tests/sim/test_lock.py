@@ -311,3 +311,10 @@ def test_invitations_are_deleted_a_week_after_they_expire() -> None:
     assert network.replica(B).facts.has(InvitationRecord)
     network.do(StepClock(A, DAY_MS), wait_ms=70_000)
     assert not network.replica(B).facts.has(InvitationRecord)
+
+
+def test_member_is_not_stopped_by_a_peer_that_has_missed_its_admission() -> None:
+    network = Network()
+    is_verdict = network.replica(A).mesh.sessions.is_network_verdict
+    assert not is_verdict("the network is locked, and this host is not a member and has no invitation")
+    assert is_verdict("this host was revoked")

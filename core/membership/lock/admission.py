@@ -54,6 +54,7 @@ class Rejection(StrEnum):
     EXPIRED = "the invitation of {peer} has expired"
     OTHER_ISSUER = "the invitation of {peer} is valid only at the host that issued it"
     NOT_ISSUER = "{host} is joining with an invitation that {peer} did not issue"
+    """Also part of the protocol."""
     NOT_SAVED = "{host} has not been able to record the admission of {peer} yet"
 
 
@@ -76,6 +77,7 @@ class Admission(Component):
         self._admitted: dict[LinkId, str] = {}
         """The host keys of admitted connections. A rejection is handled here only after it has ended its session."""
         self._alarms = LockAlarms(context, mesh.sessions)
+        mesh.sessions.is_network_verdict = self._is_network_verdict
 
     def access_list(self) -> AccessList:
         """Return the current access list."""
@@ -216,6 +218,16 @@ class Admission(Component):
 
     def _reject(self, session: Session, rejection: Rejection) -> None:
         self._mesh.sessions.reject(session, _for_this_host(rejection), _for_peer(rejection))
+
+    def _is_network_verdict(self, why: str) -> bool:
+        """Return whether a peer's rejection of this host shows that the network rejects it.
+
+        A peer that is still joining knows nothing of the network, and any peer may have missed this host's admission.
+        """
+        if why == _for_peer(Rejection.REVOKED) or self._is_joining:
+            return True
+        is_member = self.access_list().is_member(self._context.config.credentials.host_key)
+        return not is_member and why != _for_peer(Rejection.NOT_ISSUER)
 
     @property
     def _is_joining(self) -> bool:

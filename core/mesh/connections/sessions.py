@@ -3,7 +3,7 @@
 On a new connection, both ends identify themselves with a Hello message. This module then keeps one session per peer,
 and detects dead peers with heartbeats. It reports each session as a link, from which routes are computed. When a
 healthy connection closes, its link stays in use for a minute: the other agent is probably restarting, and its kernel
-still forwards traffic.
+still forwards traffic. Where another route exists, `core.mesh.routing.held_links` moves relayed traffic to it sooner.
 
 Source: Weave Net's `mesh/connection.go` (heartbeat, handshake); graceful restart as in BGP (RFC 4724).
 """
@@ -31,6 +31,7 @@ from core.mesh.connections.session import (
     SessionState,
     limit_of,
 )
+from core.mesh.routing.stalled_neighbours import DISCONNECTED
 from core.mesh.status import OURSELF
 from core.mesh.transports.allowed_transports import (
     SHARED_SUBNET,
@@ -116,6 +117,8 @@ class Sessions(Component):
         """Notified of each session, in this order."""
         self.take_expected_peers: Callable[[str], tuple[PeerName, ...]] = lambda _: ()
         """Returns the peers of which one must be at a target that has been dialled; empty if any may be."""
+        self.is_network_verdict: Callable[[str], bool] = lambda _: True
+        """Returns whether the reason for which one peer has rejected this host holds for the whole network."""
         self._sessions: dict[LinkId, Session] = {}
         self._by_peer: dict[PeerName, LinkId] = {}
         self._uid = context.entropy.getrandbits(64)
@@ -263,6 +266,16 @@ class Sessions(Component):
             self._context.timer(HOLD + peer, None)
             self._retract_link(peer)
 
+    def bypass_held_link(self, peer: PeerName, since_ms: int) -> None:
+        """Take a link that has been held since a time out of the routes, except for the traffic that needs it."""
+        record = self.own_links.get(peer)
+        assert record is not None, "it is held"
+        if peer not in self._transports.link_policies:
+            # Nothing probes a link of this host's last run, so the kernel keeps its transport.
+            self.own_links.put(peer, replace(record, established=False, silence=DISCONNECTED))
+        elif not self._transports.session_timed_out(peer, since_ms + HOLD_MS):
+            self.drop_held_link(peer)
+
     def link_down(self, event: LinkDown) -> None:
         """End the session of a closed connection."""
         session = self._sessions.get(event.link)
@@ -332,7 +345,7 @@ class Sessions(Component):
 
     def _not_admitted(self, session: Session, message: NotAdmitted) -> None:
         self._close_rejected(session, message.why)
-        if not self._by_peer:
+        if not self._by_peer and self.is_network_verdict(message.why):
             self._context.reject(message.why, REJECTED_MS)
 
     def _close_rejected(self, session: Session, why: str) -> None:

@@ -161,7 +161,7 @@ class Topology:
         excluded = dict.fromkeys(self._context.excluded)
         if excluded:
             # A host that is down, or cannot write to its journal, still reports its link to a revoked host.
-            graph, session_graph = _isolate(graph, excluded), _isolate(session_graph, excluded)
+            graph, session_graph = isolate(graph, excluded), isolate(session_graph, excluded)
         if self._context.journal_error:
             graph = self._without_unsaved_links(graph)
         for peer in self._relinked:
@@ -258,7 +258,7 @@ def reached_through(graph: Graph, me: PeerName, neighbours: Iterable[PeerName]) 
     return frozenset[PeerName]().union(*(rest.reachable(peer) for peer in neighbours))
 
 
-def _isolate(graph: Graph, peers: Iterable[PeerName]) -> Graph:
+def isolate(graph: Graph, peers: Iterable[PeerName]) -> Graph:
     """Return a graph without the links of some peers."""
     bits = sum(1 << graph.indices[peer] for peer in peers if peer in graph.indices)
     adjacency = (0 if bits >> index & 1 else links & ~bits for index, links in enumerate(graph.adjacency))

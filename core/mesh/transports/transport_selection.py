@@ -126,7 +126,7 @@ class TransportSelection(Component):
       (`Heartbeat.is_unprobed`). Each notice is valid only for `PROBER_DOWN_VALID_MS`, so a simultaneous link failure is
       still detected.
     - While there is no session, the fast datapath also keeps its state, because the neighbour's agent is probably
-      restarting.
+      restarting. `core.mesh.routing.held_links` limits that where another route exists.
     - When the fast datapath was the last transport to work, the link stops being established, but the kernels keep
       using it for a while. The neighbour's processes may only be stalled (`core.mesh.routing.stalled_neighbours`).
     - When the session times out while a userspace transport responds to probes, the link stops being established too,
@@ -366,6 +366,11 @@ class TransportSelection(Component):
         neighbour = self._neighbours[peer]
         is_up = any(neighbour.paths[transport].state is PathState.UP for transport in (SLEEVE, STREAM))
         return is_up and neighbour.is_open and not self._is_prober_down(neighbour)
+
+    def is_responding(self, peer: PeerName) -> bool:
+        """Return whether a neighbour's sleeve process responds to probes. It outlives an agent that was killed."""
+        neighbour = self._neighbours.get(peer)
+        return neighbour is not None and bool(_responding_in_userspace(neighbour))
 
     def reasons(self, peer: PeerName) -> list[tuple[Problem, str]]:
         """Return why each transport that is faster than the current one is not used, as code and text."""
