@@ -14,12 +14,16 @@ from pathlib import Path
 
 from core.ipam.removal.unreachable_peers import CAVEAT
 
+ADDED_ADVICE = "; until the disk is repaired"
+"""The beginning of advice that version 0.10.0 did not give."""
+
 
 def former_wordings(line: str) -> tuple[str, ...]:
     """Return the forms that a line had in earlier versions. The oldest advise `weave rmpeer` without a caveat."""
-    in_0_7_0 = _translated(line, "former_wording_0_7_0.json")
+    in_0_10_0 = line.partition(ADDED_ADVICE)[0]
+    in_0_7_0 = _translated(in_0_10_0, "former_wording_0_7_0.json")
     former = _translated(in_0_7_0, "former_wording.json")
-    return former, former.partition(CAVEAT)[0], in_0_7_0, in_0_7_0.partition(CAVEAT)[0]
+    return former, former.partition(CAVEAT)[0], in_0_7_0, in_0_7_0.partition(CAVEAT)[0], in_0_10_0
 
 
 def _translated(line: str, file: str) -> str:
