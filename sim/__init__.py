@@ -20,9 +20,11 @@ from sim.report.timeline import show as show
 from sim.run import Report as Report
 from sim.run import play as play
 from sim.run import run_seed as run_seed
+from sim.scenario import Expectation as Expectation
 from sim.scenario import HostSpec as HostSpec
 from sim.scenario import Scenario as Scenario
 from sim.scenario import Step as Step
+from sim.scenario_file import ScenarioError as ScenarioError
 from sim.scenario_file import dump as dump
 from sim.scenario_file import load as load
 from sim.shrink import Shrunk as Shrunk

@@ -51,7 +51,7 @@ FORMER_NAMES = {
     "StallLink": "Clog",
     "UnplugVeth": "Unplug",
 }
-"""Renamed actions keep their former names in scenario files, and as aliases in `sim.actions`."""
+"""The former names of renamed actions. Scenario files and scripts may still use them."""
 
 
 class ActionCategory(Enum):
@@ -87,7 +87,7 @@ class Action:
 
     def caption(self, names: tuple[str, ...]) -> str:
         """Describe the action in a few words, without its own host. `names` are the nicknames of all hosts."""
-        parts = [action_name(self).replace("-", " ")]
+        parts = [step_name(self).replace("-", " ")]
         for name, hint in field_types(type(self)).items():
             value = getattr(self, name)
             if name == "host":
@@ -115,10 +115,20 @@ class HostAction(Action):
         return self.host
 
 
-def action_name(action: Action | type[Action]) -> str:
-    """Return the name of an action in scenario files, such as `step-clock`."""
+def step_name(action: Action | type[Action]) -> str:
+    """Return the name of an action in scenario files, such as `allocate-addresses`."""
     kind = action if isinstance(action, type) else type(action)
-    return re.sub(r"(?<!^)(?=[A-Z])", "-", FORMER_NAMES.get(kind.__name__, kind.__name__)).lower()
+    return _hyphenated(kind.__name__)
+
+
+def action_name(action: Action | type[Action]) -> str:
+    """Return the first name that an action had, such as `take`. Reports count by it, so their keys never change."""
+    kind = action if isinstance(action, type) else type(action)
+    return _hyphenated(FORMER_NAMES.get(kind.__name__, kind.__name__))
+
+
+def _hyphenated(name: str) -> str:
+    return re.sub(r"(?<!^)(?=[A-Z])", "-", name).lower()
 
 
 def listed(items: tuple[str, ...]) -> str:

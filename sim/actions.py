@@ -201,7 +201,7 @@ ACTIONS: dict[str, type[Action]] = {
     for kind in map(globals().get, __all__)
     if isinstance(kind, type) and issubclass(kind, Action) and kind is not Action
 }
-"""The action classes, by their names in scenario files."""
+"""The action classes, by the names under which reports count them."""
 
 # Scripts may use the former names.
 globals().update({former: globals()[name] for name, former in FORMER_NAMES.items()})

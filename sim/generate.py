@@ -94,7 +94,9 @@ SWARM_BASES = {
 """With their weights."""
 SWARM_HOSTS_MAX = (3, 3, 3, 4)
 SWARM_MS, SWARM_LONG_MS = 50_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
-"""The duration of its safety phase, which is longer where hosts must time out."""
+"""How long it injects random faults. That is longer where hosts must time out."""
+OUTAGE_MS = 80_000
+"""The duration of the partition that follows with the feature `outage` (`sim.faults.outages`)."""
 FEATURES = {
     "partitions": 0.8,
     "networks": 0.8,
@@ -108,12 +110,13 @@ FEATURES = {
     "restores": 0.4,
     "ranges": 0.3,
     "passwords": 0.15,
+    "outage": 0.85,
 }
 """With their probabilities in `swarm`."""
 PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}
 STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", "passwords")
 """These features need a base whose hosts neither come nor go."""
-STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", *STABLE_FEATURES)
+STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", "outage", *STABLE_FEATURES)
 """Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
 PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
 
@@ -273,17 +276,28 @@ def swarm(seed: int | str) -> Scenario:
     entropy, base, features = random.Random(f"{seed}/swarm"), base_profile(seed, SWARM), features_of(seed, SWARM)
     hosts_max = max(entropy.choice(SWARM_HOSTS_MAX), min(PROFILE_SHAPES[base].counts))
     candidates = (draw(f"{seed}/{attempt}", base) for attempt in itertools.count())
-    scenario = next(item for item in candidates if item.kernels and 1 < len(item.hosts) <= hosts_max)
+    # Two hosts can be checked during a partition only if there is a third to cut off.
+    hosts_min = 3 if "outage" in features else 2
+    scenario = next(item for item in candidates if item.kernels and hosts_min <= len(item.hosts) <= hosts_max)
+    if "restores" in features:
+        # The first host is a server that dials no peer.
+        scenario = replace(scenario, hosts=(replace(scenario.hosts[0], targets=()), *scenario.hosts[1:]))
     return replace(
         scenario,
         seed=str(seed),
         hosts=tuple(replace(host, plugin="networks" in features) for host in scenario.hosts),
         universe=entropy.choice((scenario.universe, *LARGE_RANGES)),
-        until_ms=SWARM_LONG_MS.get(base, SWARM_MS),
+        until_ms=SWARM_LONG_MS.get(base, SWARM_MS) + (OUTAGE_MS if "outage" in features else 0),
         all_objects="guards" in features,
         password=scenario.password or "lock" in features or "passwords" in features,
         host_keys=scenario.host_keys or "lock" in features,
     )
+
+
+def random_phase_ms(scenario: Scenario, features: tuple[str, ...]) -> int:
+    """Return for how long the generators of a run choose requests and faults at random."""
+    is_followed = "outage" in features and scenario.until_ms > OUTAGE_MS
+    return scenario.until_ms - OUTAGE_MS if is_followed else scenario.until_ms
 
 
 def autoscaling(seed: int | str, count: int) -> Scenario:

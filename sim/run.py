@@ -24,16 +24,21 @@ from core.config import Config, Recovered
 from core.kernel.objects import FASTDP, SLEEVE
 from core.protocol.wire import decode, encode
 from core.replica import Replica
-from sim.action import Action
+from sim.action import Action, ActionCategory
+from sim.checks.address_requests import waiting_text
 from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks
 from sim.expected.state import Violation
 from sim.faults.generator import Schedule
-from sim.faults.injection import FaultInjector, end_faults, free_idle_addresses
+from sim.faults.injection import FaultInjector, end_faults, has_faults
+from sim.faults.links import Heal
 from sim.faults.workload import Workload
 from sim.generate import PROFILES as PROFILES
 from sim.generate import draw
+from sim.mistakes import check_intent
+from sim.recovery import RecoveryTimer
 from sim.scenario import Scenario, Step
+from sim.scenario_file import ScenarioError, resolved
 from sim.simulation import Simulation
 from sim.world.releases import install
 from sim.world.world import World
@@ -42,8 +47,11 @@ SNAPSHOT_MS = 1_000
 """Interval between checks of whole stores."""
 SETTLE_US = 900_000_000
 """The deadline for convergence. It covers a back-off of up to 6 minutes, held links, retries and gossip rounds."""
-RELEASE_IDLE_AFTER_US = 20_000_000
-"""After this time, idle addresses are released, because pending requests may be waiting for them."""
+STAY_US = 45_000_000
+"""How long a run continues after convergence. A connection that died unnoticed times out within this time."""
+RECONVERGE_US = 60_000_000
+"""The deadline for what is in progress at the end of that time, such as the dial that replaces such a connection."""
+PROBE_US = 1_000_000
 FIRST_CHECK_US = 100_000
 CHECK_INTERVAL_MAX_US = 5_000_000
 """In the liveness phase, the interval between convergence checks doubles up to this limit."""
@@ -108,20 +116,37 @@ class Report:
     """The time, host, request and reason of each refusal."""
     skipped: tuple[Step, ...] = ()
     """The scenario's steps that did not apply at their time, or came after its end."""
+    requests: int = 0
+    """Number of successful requests that the scenario's steps caused."""
+    slowest_ms: int = 0
+    """Virtual time that the slowest of them took."""
+    slowest: str = ""
+    """That request and its host; empty if none took any time."""
+    waiting: tuple[str, ...] = ()
+    """The host, request and agent's reason of each request that has no response at the end."""
+    recovery_ms: int | None = None
+    """Virtual time from the last repair until convergence; None if there was no fault, or no convergence."""
+    partition_probes: int = 0
+    """How often two containers had to reach each other during a partition (I30)."""
 
     def __str__(self) -> str:
         summary = (
             f"hosts: {len(self.scenario.hosts)}, steps: {len(self.scenario.steps)}, {self.events} events in "
-            f"{self.virtual_ms / 1000} virtual seconds, {self.answers} successful requests\nproof {self.proof}\n"
+            f"{self.virtual_ms / 1000} virtual seconds, {self.requests} successful requests\nproof {self.proof}\n"
         )
         names = tuple(host.nickname for host in self.scenario.hosts)
         for step in self.skipped:
             where = "" if step.action.place is None else f" on {names[step.action.place]}"
             summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)}\n"
         summary += "".join(f"refused {text}\n" for text in self.refused)
+        summary += "".join(f"still waiting {text}\n" for text in self.waiting)
+        if self.slowest:
+            summary += f"slowest request: {self.slowest}, {self.slowest_ms / 1000} s\n"
         if self.violation:
             return f"{summary}VIOLATED: {self.violation}"
-        return f"{summary}all invariants hold; converged {self.converged_ms / 1000} s after faults ended"
+        if self.recovery_ms is None:
+            return f"{summary}all invariants hold"
+        return f"{summary}all invariants hold; converged {self.recovery_ms / 1000} s after the last repair"
 
     def _repr_html_(self) -> str:
         """Return the summary for notebooks. The default would list thousands of steps."""
@@ -129,11 +154,23 @@ class Report:
 
 
 def play(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> Report:
-    """Run a scenario to its end.
+    """Check a scenario, and run it to its end.
 
     With a profile, actions are generated from its seed instead of taken from its steps.
+
+    Raises: ScenarioError, for a mistake in the scenario. A failure of the product is in `Report.violation`.
     """
-    return Run(scenario, make, profile=profile).play()
+    return Run(checked(scenario, profile), make, profile=profile).play()
+
+
+def checked(scenario: Scenario, profile: str = "") -> Scenario:
+    """Return a scenario that `Run` accepts, with indices in place of nicknames. Raises: ScenarioError."""
+    if profile and profile not in PROFILES:
+        raise ScenarioError(f"profile: expected one of {', '.join(PROFILES)}, found {profile!r}")
+    scenario = resolved(scenario)
+    if not scenario.may_skip:
+        check_intent(scenario)
+    return scenario
 
 
 def run_seed(seed: int, make: MakeReplica = Replica, *, profile: str = "all") -> Report:
@@ -164,6 +201,7 @@ class Run:
         self.simulation = Simulation(self.world, scenario)
         self.checks = Checks(self.simulation)
         self.world.watcher = self.checks
+        self._recovery = RecoveryTimer(self.simulation, self.checks.requests)
         self._steps: list[Step] = []
         self._skipped: list[Step] = []
         self._source: Source = Script(scenario.steps)
@@ -178,7 +216,7 @@ class Run:
 
     def play(self) -> Report:
         """Run to the end, and return the report."""
-        converged_us, violation = 0, ""
+        converged_us, recovery_ms, violation = 0, None, ""
         try:
             for expectation in self.scenario.expect:
                 if expectation.at_ms < self.scenario.until_ms:
@@ -186,9 +224,11 @@ class Run:
                     check_expectation(self.simulation, expectation)
             self.until(self.scenario.until_ms)
             converged_us = self._settle()
+            recovery_ms = self._recovery.stop()
             for expectation in self.scenario.expect:
                 if expectation.at_ms >= self.scenario.until_ms:
                     check_expectation(self.simulation, expectation)
+            self._stay()
         except Violation as error:
             violation = str(error)
         except Exception:
@@ -197,7 +237,7 @@ class Run:
         world, expected = self.world, self.simulation.expected
         outcomes = {**expected.done, **{f"no {kind}": count for kind, count in expected.refusals.items()}}
         return Report(
-            scenario=replace(self.scenario, steps=tuple(self._steps)),
+            scenario=replace(self.scenario, steps=tuple(self._steps), may_skip=True),
             proof=world.trace.value,
             events=world.trace.line_count,
             answers=expected.answers,
@@ -210,6 +250,13 @@ class Run:
             tail=tuple(world.trace.tail) if violation else (),
             refused=tuple(self.simulation.refused),
             skipped=(*self._skipped, *(step for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms)),
+            requests=self.simulation.user_answers,
+            slowest_ms=self.simulation.slowest[0] // 1000,
+            slowest=self.simulation.slowest[1],
+            # An agent that has crashed may be unable to describe itself.
+            waiting=() if violation.startswith("crash:") else tuple(self._waiting()),
+            recovery_ms=recovery_ms,
+            partition_probes=self.checks.connectivity.partition_probes,
         )
 
     def until(self, end_ms: int) -> None:
@@ -239,6 +286,10 @@ class Run:
         is_applied = True
         try:
             is_applied = self.simulation.apply(step.action)
+            if is_applied:
+                self.checks.performed(step.action)
+                if step.action.tone is not ActionCategory.USE:
+                    self._recovery.restart()
         finally:
             if is_applied:
                 self._steps.append(step)
@@ -246,19 +297,44 @@ class Run:
                 self._skipped.append(step)
 
     def _settle(self) -> int:
-        """Run the liveness phase, and return the virtual microseconds until convergence. Raises: Violation."""
-        begin_us, interval_us = self.world.now_us, FIRST_CHECK_US
+        """End all faults, and return the virtual microseconds until convergence. Raises: Violation."""
+        begin_us = self.world.now_us
+        if has_faults(self.simulation):
+            self._recovery.restart()
         end_faults(self.simulation)
-        problems, is_late = ["convergence was not checked"], False
-        while problems:
-            if is_late:
-                raise Violation("I8: " + "; ".join(problems))
-            self.world.run(self.world.now_us + interval_us)
-            interval_us = min(interval_us * 2, CHECK_INTERVAL_MAX_US)
-            self.checks.snapshot()
-            is_late = self.world.now_us - begin_us > SETTLE_US
-            problems = self.checks.unfinished(is_exhaustive=is_late)
-            if problems and self.world.now_us - begin_us >= RELEASE_IDLE_AFTER_US:
-                free_idle_addresses(self.simulation)
+        self.checks.performed(Heal())
+        if problems := self._converge(SETTLE_US):
+            raise Violation("I8: " + "; ".join(problems))
         self.checks.check_final_state()
         return self.world.now_us - begin_us
+
+    def _stay(self) -> None:
+        """Check that a network that has converged stays so. Raises: Violation."""
+        self._probe_for(STAY_US)
+        if problems := self._converge(RECONVERGE_US):
+            raise Violation(f"I8: {'; '.join(problems)}, although the network had converged")
+
+    def _converge(self, limit_us: int) -> list[str]:
+        """Run until the hosts have converged, or return why they have not after `limit_us`. Raises: Violation."""
+        begin_us, interval_us = self.world.now_us, FIRST_CHECK_US
+        while True:
+            self._probe_for(interval_us)
+            interval_us = min(interval_us * 2, CHECK_INTERVAL_MAX_US)
+            self.checks.snapshot()
+            is_late = self.world.now_us - begin_us > limit_us
+            problems = self.checks.unfinished(is_exhaustive=is_late)
+            if is_late or not problems:
+                return problems
+
+    def _probe_for(self, duration_us: int) -> None:
+        """Advance the time, and check connectivity once a second. The caller checks it at the end."""
+        end_us = self.world.now_us + duration_us
+        while self.world.now_us + PROBE_US < end_us:
+            self.world.run(self.world.now_us + PROBE_US)
+            self.checks.probe()
+        self.world.run(end_us)
+
+    def _waiting(self) -> Iterator[str]:
+        for host in self.world.hosts:
+            for pending in self.simulation.expected.pending[host.index].values():
+                yield f"on {host.name}: {waiting_text(self.simulation, host, pending)}"

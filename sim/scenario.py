@@ -7,7 +7,7 @@ one from a random seed, `scenario_file` reads and writes files, `run` runs it, a
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from core.config import PURGE_MS, Config, SeedMode
 from core.ipam.address_range import Universe, universe_of
@@ -31,26 +31,29 @@ RINGS = ("consensus", "seed", "observer")
 """The modes of `--ipalloc-init`."""
 
 
-PARTS = (
-    "alarms",
-    "answers",
-    "conflicts",
-    "connections",
-    "held",
-    "interfaces",
-    "names",
-    "owners",
-    "pending",
-    "state",
-    "stranded",
-    "terminations",
-    "warnings",
-)
-"""The parts of a host's status that an expectation can examine. `sim.checks.expectations` defines their formats."""
+REACHES = " -> "
+PARTS = {
+    "alarms": "Each alarm of `weave status`",
+    "answers": "Each response so far, as `attach web: 10.32.0.1/24`, or `no attach web: REASON` for a refusal",
+    "conflicts": "Each conflict between addresses",
+    "connections": "`HOST STATE DETAILS` for each connection",
+    "held": "`HOLDER ADDRESSES` for each allocation",
+    "interfaces": "`CONTAINER ADDRESSES up`, or what the interface waits for",
+    "names": "`NAME ADDRESSES` for each name that the DNS server resolves, as `web.weave.local. 10.32.0.1`",
+    "owners": "`HOST COUNT` for each owner of addresses, followed by `unreachable` if it is",
+    "pending": "`HOLDER SUBNETS: REASON` for each request that waits for an address",
+    "reaches": f"`web{REACHES}db` if the host's container `web` gets a reply to a ping of `db`, on any host",
+    "state": "The state of the address allocator",
+    "stranded": "`HOLDER ADDRESS OWNER` for each address in use that another host owns",
+    "terminations": "The number of connections that have ended",
+    "warnings": "Each warning of the address allocator",
+}
+"""The parts of a host that an expectation can examine, and their lines. `sim.checks.expectations` produces them."""
 EXPECTATION_LABEL = "story"
 """The prefix of the violation for a failed expectation."""
 GAP = "…"
-"""The wildcard in patterns, which matches any text."""
+WILDCARD = re.compile(rf"{GAP}|\.\.\.(?!\.)")
+"""In a pattern, either form matches any text. Of more than three dots, the last three are the wildcard."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +66,7 @@ class Expectation:
     part: str
     """One of `PARTS`."""
     shows: str
-    """A pattern that a whole line must match, with `…` as a wildcard. If it is empty, there must be no lines."""
+    """A pattern that a whole line must match, with `...` as a wildcard. If it is empty, there must be no lines."""
     never: bool = False
     """Inverts the expectation."""
 
@@ -129,7 +132,7 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """The complete description of a run."""
+    """The complete description of a run. Wherever it refers to a host, a nickname may replace the index."""
 
     seed: str
     """Seeds all random number generators: those of links, disks and agents."""
@@ -182,6 +185,8 @@ class Scenario:
     """Whether all hosts outside `core` must have been purged at the end."""
     host_keys: bool = False
     """Whether hosts have keys, so that the network can be locked. This requires `password`."""
+    may_skip: bool = field(default=False, compare=False, repr=False)
+    """Whether steps that can never apply are skipped, as in files and while shrinking, instead of being mistakes."""
 
     def configs(self) -> tuple[Config, ...]:
         """Return the configuration of each host."""
@@ -233,6 +238,11 @@ class Scenario:
         return self.core or tuple(HostIndex(index) for index in range(len(self.hosts)))
 
 
+def has_wildcard(pattern: str) -> bool:
+    """Return whether a pattern matches more than one line."""
+    return WILDCARD.search(pattern) is not None
+
+
 def _matches(pattern: str, line: str) -> bool:
     """Return whether a whole line matches a pattern."""
-    return re.fullmatch(".*".join(re.escape(piece) for piece in pattern.split(GAP)), line, re.DOTALL) is not None
+    return re.fullmatch(".*".join(re.escape(piece) for piece in WILDCARD.split(pattern)), line, re.DOTALL) is not None

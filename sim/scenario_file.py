@@ -11,34 +11,35 @@ Files may be edited by hand or come from other versions, so every field is valid
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from dataclasses import asdict, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import fields, is_dataclass, replace
 from typing import Any, TypeVar, cast, get_args
 
 from core.formats.parse_errors import parse_error_text
 from core.formats.serialization import PlainError, codec_of, shown
 from core.ipam.address_range import universe_of
-from sim.action import HostIndex, action_name, field_types
+from sim.action import Action, HostIndex, field_types, step_name
 from sim.actions import ACTIONS, Relaunch, SetNetworkRange, Upgrade
-from sim.scenario import ALLOWANCES, PARTS, RINGS, HostSpec, Scenario, Step
+from sim.scenario import ALLOWANCES, GAP, PARTS, RINGS, HostSpec, Scenario, Step
 from sim.world.names import NEXT, TODAY
 
 FORMAT = 1
 HOSTS_MAX = 4096
 STEPS_MAX = 1_000_000
 PURGE_MIN_MS = 1_000
+NICKNAMES_SHOWN = 16
 T = TypeVar("T")
+_KINDS = {**ACTIONS, **{step_name(kind): kind for kind in ACTIONS.values()}}
+"""The actions, by their former and their current names."""
 
 
 class ScenarioError(Exception):
-    """A text is not a valid scenario. The message names the field and the reason."""
+    """A file or a script has an invalid scenario. The message names the field and the reason."""
 
 
 def dump(scenario: Scenario) -> str:
     """Serialize a scenario as JSON, with one step per line."""
-    record = asdict(replace(scenario, steps=()))
-    del record["steps"]
-    head = json.dumps({"format": FORMAT, **record}, indent=1, ensure_ascii=False)
+    head = json.dumps({"format": FORMAT, **_settings_record(scenario)}, indent=1, ensure_ascii=False)
     lines = ",\n".join(f"  {json.dumps(_step_record(step), ensure_ascii=False)}" for step in scenario.steps)
     return f'{head[:-2]},\n "steps": [\n{lines}\n ]\n}}\n'
 
@@ -57,12 +58,32 @@ def load(text: str) -> Scenario:
     values = record.get("steps", [])
     if not isinstance(values, list):
         raise ScenarioError(f"field 'steps': expected a list, found {shown(values)}")
-    scenario = replace(
-        _read(Scenario, {**record, "steps": []}),
-        steps=tuple(_read_step(value, f"steps[{index}]") for index, value in enumerate(values)),
-    )
+    settings = _read_settings(record)
+    nicknames = [host.nickname for host in settings.hosts]
+    steps = tuple(_read_step(value, f"steps[{index}]", nicknames) for index, value in enumerate(values))
+    scenario = replace(settings, steps=steps, may_skip=True)
     check(scenario)
     return scenario
+
+
+def resolved(scenario: Scenario) -> Scenario:
+    """Validate a scenario from a script like a file, and replace nicknames with indices. Raises: ScenarioError."""
+    settings, steps = _read_settings(_settings_record(scenario)), []
+    nicknames = [host.nickname for host in settings.hosts]
+    if not isinstance(scenario.steps, tuple | list):
+        raise ScenarioError(f"field 'steps': expected a tuple, found {scenario.steps!r}")
+    for index, step in enumerate(scenario.steps):
+        path = f"steps[{index}]"
+        if not isinstance(step, Step) or not isinstance(step.action, Action):
+            raise ScenarioError(f"field '{path}': expected a step such as Step(1_000, Heal()), found {step!r}")
+        if type(step.action) in _KINDS.values():
+            steps.append(_read_step(_step_record(step), path, nicknames))
+        else:
+            # The script has defined this action, so its fields may have any type.
+            steps.append(step)
+    result = replace(settings, steps=tuple(steps), may_skip=scenario.may_skip)
+    check(result)
+    return result
 
 
 def check(scenario: Scenario) -> None:
@@ -97,7 +118,8 @@ def check(scenario: Scenario) -> None:
         last_ms = expectation.at_ms
     for path, host in _host_numbers(scenario):
         if not 0 <= host < count:
-            raise ScenarioError(f"field '{path}': expected a host from 0 to {count - 1}, found {host}")
+            nicknames = [spec.nickname for spec in scenario.hosts]
+            raise ScenarioError(f"field '{path}': expected {_hosts_text(nicknames)}, found {host}")
 
 
 def _check_settings(scenario: Scenario) -> None:
@@ -158,7 +180,52 @@ def _numbers_in(record: Any, path: str) -> Iterator[tuple[str, int]]:
 
 def _step_record(step: Step) -> dict[str, object]:
     """Return a step as one flat object, in which `do` names the action."""
-    return {"at_ms": step.at_ms, "do": action_name(step.action), **asdict(step.action)}
+    return {"at_ms": step.at_ms, "do": step_name(step.action), **_plain(step.action)}
+
+
+def _settings_record(scenario: Scenario) -> dict[str, object]:
+    """Return everything that a file has of a scenario, except its steps."""
+    names = (name for name in field_types(Scenario) if name not in ("steps", "may_skip"))
+    return {name: _plain(getattr(scenario, name)) for name in names}
+
+
+def _plain(value: object) -> Any:
+    """Convert a value of any type as far as possible to what JSON has. Any: the result has not been validated."""
+    if is_dataclass(value) and not isinstance(value, type):
+        return {field.name: _plain(getattr(value, field.name)) for field in fields(value)}
+    if isinstance(value, tuple | list | range):
+        return [_plain(item) for item in value]
+    return GAP if value is ... else value
+
+
+def _read_settings(record: dict[str, Any]) -> Scenario:
+    """Read a scenario without its steps. Any: parsed JSON."""
+    hosts = record.get("hosts")
+    nicknames = [host.get("nickname") for host in hosts if isinstance(host, dict)] if isinstance(hosts, list) else []
+    return _read(Scenario, _with_indices({**record, "steps": []}, Scenario, "", nicknames))
+
+
+def _with_indices(value: object, hint: Any, path: str, nicknames: Sequence[object]) -> object:
+    """Replace the nicknames in parsed JSON where its type has a `HostIndex`. Any: a type annotation."""
+    if hint is HostIndex and isinstance(value, str):
+        if nicknames.count(value) != 1:
+            raise ScenarioError(f"field '{path}': expected {_hosts_text(nicknames)}, found {value!r}")
+        return nicknames.index(value)
+    if isinstance(value, list) and get_args(hint):
+        item = get_args(hint)[0]
+        return [_with_indices(part, item, f"{path}[{index}]", nicknames) for index, part in enumerate(value)]
+    if isinstance(value, dict) and isinstance(hint, type) and is_dataclass(hint):
+        hints = field_types(hint)
+        return {
+            name: _with_indices(part, hints.get(name), f"{path}.{name}".removeprefix("."), nicknames)
+            for name, part in value.items()
+        }
+    return value
+
+
+def _hosts_text(nicknames: Sequence[object]) -> str:
+    shown_names = ", ".join(map(str, nicknames[:NICKNAMES_SHOWN])) + (", …" if nicknames[NICKNAMES_SHOWN:] else "")
+    return f"a host from 0 to {len(nicknames) - 1} or a nickname ({shown_names})"
 
 
 def _read(kind: type[T], value: object, path: str = "") -> T:
@@ -170,14 +237,15 @@ def _read(kind: type[T], value: object, path: str = "") -> T:
     return result
 
 
-def _read_step(value: object, path: str) -> Step:
+def _read_step(value: object, path: str, nicknames: Sequence[object]) -> Step:
     if not isinstance(value, dict):
         raise ScenarioError(f"field '{path}': expected an object, found {shown(value)}")
     arguments = dict(value)
     at_ms, name = _read(int, arguments.pop("at_ms", None), f"{path}.at_ms"), arguments.pop("do", None)
     if at_ms < 0:
         raise ScenarioError(f"field '{path}.at_ms': expected a non-negative integer, found {at_ms}")
-    kind = ACTIONS.get(name) if isinstance(name, str) else None
+    kind = _KINDS.get(name) if isinstance(name, str) else None
     if kind is None:
-        raise ScenarioError(f"field '{path}.do': expected one of {', '.join(sorted(ACTIONS))}, found {shown(name)}")
-    return Step(at_ms, _read(kind, arguments, path))
+        known = ", ".join(sorted(map(step_name, ACTIONS.values())))
+        raise ScenarioError(f"field '{path}.do': expected one of {known}, found {shown(name)}")
+    return Step(at_ms, _read(kind, _with_indices(arguments, kind, path, nicknames), path))

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from core.ordered_set import OrderedSet
 from sim.explore.results import CRASH
 from sim.scenario import EXPECTATION_LABEL, Scenario
-from sim.scenario_file import ScenarioError, check
+from sim.scenario_file import ScenarioError, check, resolved
 from sim.shrink_candidates import (
     ROUND_TO,
     containers_of,
@@ -114,6 +114,7 @@ class _Search:
 
     def run(self) -> bool:
         """Repeat all passes until none makes progress. Raises: NoViolationError, _RunLimitReached."""
+        self.best = replace(resolved(self.best), may_skip=True)
         self.violation = self.fails(self.best)
         self.runs += 1
         if not self.violation:

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from core.effects import Answer, Ok
-from core.events import Command, CommandReceived
+from core.events import Allocate, Command, CommandReceived
 from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
 from core.replica import Replica
@@ -25,7 +25,7 @@ from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
 from sim.world.docker import DockerDaemons, PluginContainer
 from sim.world.host import Host
-from sim.world.names import netns_of
+from sim.world.names import address_of, netns_of
 from sim.world.world import World
 
 USERS_MAX = 80
@@ -55,8 +55,8 @@ class Simulation:
         """The clients that act on a response, by host and request. They get None if the agent exits first."""
         self.called_dead: OrderedSet[str] = OrderedSet()
         """Peers that operators have removed."""
-        self.abandoned: OrderedSet[tuple[int, str]] = OrderedSet()
-        """Hosts and identifiers of the allocations on deleted nodes. A machine that returns in time still has them."""
+        self.forgotten: OrderedSet[tuple[int, int]] = OrderedSet()
+        """The hosts and targets of each `weave forget` that no `weave connect` has undone."""
         self.reinstalled: OrderedSet[int] = OrderedSet()
         """Hosts that were reinstalled."""
         self.former_names: OrderedSet[str] = OrderedSet()
@@ -71,6 +71,10 @@ class Simulation:
         """When each kind of action was last applied, by its host."""
         self.refused: list[str] = []
         """The time, host, request and reason of each refusal."""
+        self.user_answers = 0
+        """Number of successful requests that were made before faults ended, and so by the scenario's users."""
+        self.slowest: tuple[int, str] = (0, "")
+        """The duration in microseconds of the slowest of those, and its description."""
         self.on_applied: Callable[[Action], None] | None = None
         """Called after each applied action."""
 
@@ -162,6 +166,22 @@ class Simulation:
             for target in self.scenario.hosts[index].targets
         )
 
+    def dials(self, host: Host, other: Host) -> bool:
+        """Return whether a host has another's address from its launch or from Kubernetes, and can dial it there."""
+        specs = self.scenario.hosts
+        is_listed = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
+        is_known = is_listed or address_of(other.index) in host.config.targets
+        network = self.world.network
+        is_reached = network.lans.reached(host.index, other.index) == other.index
+        return is_known and is_reached and network.nat(other.index, host.index) is None
+
+    def may_be_refused(self, host: Host) -> bool:
+        """Return whether the network may rightly refuse a host, because it is locked or full, or belongs to others."""
+        scenario = self.scenario
+        is_guest = host.index not in scenario.members()
+        is_full = scenario.is_ageing or scenario.hosts_max < len(scenario.hosts)
+        return is_guest and (scenario.host_keys or is_full)
+
     def idle_users(self, host: Host, *, is_attached: bool) -> list[User]:
         """Return the users on a host that have addresses and no pending request, except the host and the plugin."""
         busy = {pending.user: None for pending in self.expected.pending[host.index].values()}
@@ -194,12 +214,17 @@ class Simulation:
     def command(self, host: Host, user: str, kind: str, command: Command, address: str = "") -> None:
         """Send a command on behalf of a user, and record the request."""
         if host.replica is not None:
-            self.world.apply(host, CommandReceived(self.new_request(host, user, kind, address), command))
+            subnet = command.subnet if isinstance(command, Allocate) else ""
+            self.world.apply(host, CommandReceived(self.new_request(host, user, kind, address, subnet=subnet), command))
 
-    def new_request(self, host: Host, user: str, kind: str, address: str = "", label: str = "") -> Any:
+    def new_request(
+        self, host: Host, user: str, kind: str, address: str = "", label: str = "", *, subnet: str = ""
+    ) -> Any:
         """Record a request and return its id. Any: a RequestId, which only events need to know."""
         request = host.next_request()
-        self.expected.record_request(host.index, request, Pending(user, kind, self.world.now_us, address, label))
+        self.expected.record_request(
+            host.index, request, Pending(user, kind, self.world.now_us, address, label, subnet)
+        )
         return request
 
     def new_user(self, host: Host, name: str, *, is_attached: bool) -> bool:
@@ -229,7 +254,9 @@ class Simulation:
         ring_id = "" if ring is None else ring.ring_id
         expected = self.expected
         pending, addresses = expected.answered(host.index, host.name, answer, ring=ring_id, is_unaware=is_unaware)
-        if not isinstance(answer.reply, Ok):
+        if isinstance(answer.reply, Ok):
+            self._count(host, pending)
+        else:
             reply = expected.replies[host.index][-1].removeprefix("no ")
             self.refused.append(f"at {self.world.now_us // 1000 / 1000} s on {host.name}: {reply}")
         if client := self.on_reply.pop((host.index, answer.request), None):
@@ -256,10 +283,17 @@ class Simulation:
                 self.expected.release_all(host.index, user.name)
                 self.world.end_netns(host, container)
 
+    def _count(self, host: Host, pending: Pending) -> None:
+        if pending.asked_us < self.scenario.until_ms * 1000:
+            self.user_answers += 1
+            took_us = self.world.now_us - pending.asked_us
+            if took_us > self.slowest[0]:
+                self.slowest = took_us, f"{pending.kind} {pending.user}".rstrip() + f" on {host.name}"
+
     def _power_off(self, host: Host) -> None:
         """Finish a shutdown. After faults have ended, it is a reboot."""
         if host.replica is not None:
-            self.world.crash(host, power=True)
+            self.world.shut_down(host)
             if self.have_faults_ended:
                 self.world.start(host)
 

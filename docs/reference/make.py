@@ -18,8 +18,8 @@ ROOT = HERE.parents[1]
 SIM = (
     "The exit status is 0 on success, 1 if a run failed or an argument or file was invalid, and 130 after Ctrl-C.\n"
     "A campaign writes one JSON object per seed, with the fields `seed`, `profile`, `hosts`, `proof` (the trace\n"
-    "hash), `virtual_ms`, `cpu_ms`, `events`, `converged_ms`, `violation` (empty on success), and `marks`,\n"
-    "`actions` and `outcomes` (counts by name)."
+    "hash), `virtual_ms`, `cpu_ms`, `events`, `converged_ms`, `violation` (empty on success), `marks`,\n"
+    "`actions` and `outcomes` (counts by name), and `partition_probes` (checks of connectivity during a partition)."
 )
 EXIT_STATUS = "0 on success, 1 on failure (with the reason on standard error), or 3 if launch finds a running agent."
 ENVIRONMENT = {
@@ -59,6 +59,42 @@ def facts() -> str:
     for kind, shape in KINDS.items():
         summary = (shape.__doc__ or "").partition("\n\n")[0]
         lines.append(f"| `{kind}` | {' '.join(summary.split())} |")
+    return "\n".join(lines) + "\n"
+
+
+def simulator_steps() -> str:
+    """Return `simulator-steps.md`."""
+    from sim.action import action_name, field_types, step_name
+    from sim.actions import ACTIONS
+    from sim.scenario import PARTS
+
+    lines = [
+        "# Simulator steps and expectations",
+        "",
+        "See [Simulator](simulator.md) for scenarios, faults and invariants.",
+        "",
+        "## Expectations",
+        "",
+        "`Expectation(at_ms, hosts, part, shows, never=False)` requires each of the hosts to have a line in that part",
+        "that matches `shows` as a whole. `...` matches any text, and an empty pattern requires that there is no line.",
+        "`never=True` inverts the result. At or after `until_ms`, it is checked once the hosts have converged.",
+        "",
+        "| Part | Lines |",
+        "|---|---|",
+        *(f"| `{part}` | {text} |" for part, text in PARTS.items()),
+        "",
+        "## Steps",
+        "",
+        "Import the steps from `sim.actions`, whose docstrings describe the fields. Files also accept former names, in",
+        "parentheses. Reports count steps by those.",
+        "",
+        "| Step | In files | Effect |",
+        "|---|---|---|",
+    ]
+    for kind in ACTIONS.values():
+        former = f" (`{action_name(kind)}`)" if action_name(kind) != step_name(kind) else ""
+        summary = " ".join((kind.__doc__ or "").partition("\n\n")[0].split())
+        lines.append(f"| `{kind.__name__}({', '.join(field_types(kind))})` | `{step_name(kind)}`{former} | {summary} |")
     return "\n".join(lines) + "\n"
 
 
@@ -199,4 +235,5 @@ if __name__ == "__main__":
     (HERE / "cli.md").write_text(cli())
     (HERE / "metrics.md").write_text(metrics())
     (HERE / "http.md").write_text(http())
+    (HERE / "simulator-steps.md").write_text(simulator_steps())
     (HERE / "weave.1").write_text(man())

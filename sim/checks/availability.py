@@ -98,6 +98,17 @@ class AvailabilityChecks:
                         waited = f"has not responded for {LIMIT_US // 1_000_000} s"
                         raise Violation(f"I27: {host.name} has an address for {pending.user}, but {waited}")
 
+    def may_allocate(self, host: Host) -> bool:
+        """Return whether none of the exceptions applies to a running host, apart from a lack of addresses."""
+        if self._is_impaired(host) or self._is_recovering(host) or self._is_leaving(host):
+            return False
+        return not host.config.ephemeral_ms or self._has_lease(host)
+
+    def free_count(self, owner: Host, span: tuple[int, int], user: Host) -> int:
+        """Return how many addresses in `[lo, hi)` a running host owns that have no lease, and that `user` could use."""
+        used = {lease.address for _, _, lease in self._known(owner).all(AddressRecord)}.union(user.kernel.strangers)
+        return sum(hi - lo - sum(lo <= address < hi for address in used) for lo, hi in self._owned(owner, *span))
+
     def _history(self, host: Host) -> _History:
         return self._histories.setdefault(host.disk.lifetime, _History(has_recovered=False))
 
@@ -239,10 +250,7 @@ class AvailabilityChecks:
 
     def _has_room(self, host: Host, subnet: Subnet) -> bool:
         """Return whether a host owns enough unused addresses in a subnet for all of its pending requests."""
-        used = {lease.address for _, _, lease in self._known(host).all(AddressRecord)}.union(host.kernel.strangers)
-        owned = self._owned(host, *hosts_of(subnet))
-        free = sum(hi - lo - sum(lo <= address < hi for address in used) for lo, hi in owned)
-        return free >= len(self._simulation.expected.pending[host.index])
+        return self.free_count(host, hosts_of(subnet), host) >= len(self._simulation.expected.pending[host.index])
 
     def _owned(self, host: Host, lo: int, hi: int) -> list[tuple[int, int]]:
         """Return the parts of `[lo, hi)` that a host owns, both according to all disks and as far as it has heard."""

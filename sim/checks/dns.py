@@ -3,16 +3,19 @@
 During a run, periodic checks compare what each server resolves with the records that its host has received. They allow
 a short grace period for the records of a host that has just become unreachable or has just connected. After faults end,
 every registered name must resolve on all connected hosts, and no removed name may resolve anywhere. A container on
-a Docker network must then resolve the containers of that network, and no others.
+a Docker network must then resolve the containers of that network, and no others. A name that its own Compose project
+has must not resolve to another project.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
+from core.defaults import DOCKER_NETWORK
 from core.dns.answer_types import NameAnswers
-from core.dns.queriers import Querier, RelayClient, packed_address
+from core.dns.queriers import Querier, RelayClient
 from core.dns.reachability_hold import HOLD_DOWN_MS
 from core.dns.records import EXPORTED, IMPORTED, zone_key
 from core.dns.resolution import Rule
@@ -21,7 +24,7 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, PortRecord, TextRecord
 from core.ordered_set import OrderedSet
 from core.replica import Replica
-from core.types import Address, PeerName, address_text
+from core.types import Address, Cidr, PeerName, address_text, cidr_of
 from sim.expected.state import Violation
 from sim.faults.docker_plugin import running
 from sim.simulation import Simulation
@@ -46,6 +49,22 @@ class SeenPeers:
     """Peers that are reachable on the control plane."""
     lately_ms: dict[PeerName, int] = field(default_factory=dict)
     """When there was last a reason to resolve an unreachable peer's names, on the host's monotonic clock."""
+
+
+class _Owner(NamedTuple):
+    """An address of a container that has a name."""
+
+    cidr: Cidr
+    network: str
+    project: str
+
+
+class _Client(NamedTuple):
+    """A container that resolves names."""
+
+    relay: RelayClient
+    network: str
+    project: str
 
 
 class NameChecks:
@@ -155,29 +174,48 @@ class NameChecks:
 
 
 def _wrong_responses(simulation: Simulation, hosts: list[Host]) -> Iterator[str]:
-    """Resolve the containers on Docker networks as one container of each host and network does."""
+    """Resolve the containers on Docker networks as one container of each host, network and project does."""
     containers = [
         (host, item, RelayClient.of(settings))
         for host in hosts
         for item in running(simulation, host).values()
         if (settings := simulation.docker.relays.get((host.index, item.endpoints[0].holder)))
     ]
-    names: dict[str, dict[str, list[bytes]]] = {}
+    names: dict[str, list[_Owner]] = {}
     for _, item, client in containers:
-        addresses = [packed_address(cidr.partition("/")[0]) for cidr in client.cidrs]
         for name in (item.name, *item.endpoints[0].aliases):
-            names.setdefault(name, {}).setdefault(item.endpoints[0].network, []).extend(addresses)
-    clients = {(host.index, item.endpoints[0].network): (host, client) for host, item, client in containers}
-    for (_, network), (host, client) in clients.items():
-        served, querier = ServedNames(host.config, host.served, ()), Querier(client)
-        for name, by_network in names.items():
+            names.setdefault(name, []).extend(
+                _Owner(cidr_of(text), item.endpoints[0].network, item.project) for text in client.cidrs
+            )
+    clients = {(host.index, item.endpoints[0].network, item.project): client for host, item, client in containers}
+    for (index, network, project), client in clients.items():
+        host, querier = simulation.world.hosts[index], Querier(client)
+        served = ServedNames(host.config, host.served, ())
+        for name, owners in names.items():
+            if "." in name and network == DOCKER_NETWORK and all(owner.project != project for owner in owners):
+                # An alias outside the weave domain is only for its own project.
+                continue
             rule, members, _ = served.resolve(name, querier)
-            # A manual record or an attached container may have the same name.
-            resolved = [other for other, owned in by_network.items() if any(it.address in owned for it in members)]
-            is_right = network in resolved if network in by_network else not resolved
-            if not is_right and rule is not Rule.PRIVATE:
-                found = [address_text(Address(int.from_bytes(it.address))) for it in members]
-                yield f"{client.name} on {host.name} and {network} resolves {name} to {found} by the rule {rule.name}"
+            found = [Address(int.from_bytes(member.address)) for member in members]
+            if rule is not Rule.PRIVATE and not _is_right(_Client(client, network, project), owners, found):
+                texts = [address_text(address) for address in found]
+                yield f"{client.name} on {host.name} and {network} resolves {name} to {texts} by the rule {rule.name}"
+
+
+def _is_right(client: _Client, owners: list[_Owner], found: list[Address]) -> bool:
+    """Return whether a name resolves to a container of the client's network, and of its project if that has one."""
+    # A manual record or an attached container may have the same name, and two rings may have the same address.
+    neighbours = [owner for owner in owners if owner.network == client.network]
+    if not neighbours:
+        return not any(owner.cidr.address in found for owner in owners)
+    own = [owner for owner in neighbours if owner.project == client.project]
+    wanted = [owner.cidr.address for owner in own or neighbours]
+    if own and any(owner.cidr.address in found and owner.cidr.address not in wanted for owner in neighbours):
+        return False
+    # The resolver omits an address outside the client's subnets, which the client could not reach.
+    subnets = [cidr_of(text).subnet for text in client.relay.cidrs]
+    is_required = any(address in subnet for address in wanted for subnet in subnets)
+    return not is_required or any(address in found for address in wanted)
 
 
 def _orphans(host: Host, replica: Replica) -> Iterator[str]:

@@ -1,6 +1,6 @@
 """Checks the assertions in a simulation scenario (its `expect` list).
 
-Each assertion requires or forbids a text in a host's status, DNS records or earlier responses at a given time.
+Each assertion requires or forbids a text in a host's status, DNS records, earlier responses or traffic.
 `sim.run` calls `check_expectation` at that time. A failure raises a `Violation` that quotes the actual lines.
 """
 
@@ -11,13 +11,19 @@ from collections.abc import Callable, Iterable
 from core.ipam.address_range import amount
 from core.ipam.status import IpamStatus
 from core.replica import Replica
-from core.types import address_text
+from core.types import address_text, cidr_of
 from core.views.status import Status
+from sim.checks.address_requests import waiting_text
 from sim.checks.former_wording import former_wordings
 from sim.expected.state import Violation
-from sim.scenario import EXPECTATION_LABEL, Expectation
+from sim.scenario import EXPECTATION_LABEL, REACHES, Expectation
 from sim.simulation import Simulation
 from sim.world.host import Host
+from sim.world.packet_filter import Packet
+from sim.world.packets import EVERYBODY, Plug
+
+ICMP = (1, 0)
+"""The protocol and port of a ping."""
 
 
 def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
@@ -29,17 +35,26 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
             when = f"at {simulation.world.now_us // 1000} ms {host.name} {verb}"
-            raise Violation(
-                f"{EXPECTATION_LABEL}: {when} {expectation.shows!r} among its {expectation.part}, and shows {shown}"
-            )
+            text = f"{when} {expectation.shows!r} among its {expectation.part}, and shows {shown}"
+            raise Violation("; ".join((f"{EXPECTATION_LABEL}: {text}", *_still_waiting(simulation, host, expectation))))
+
+
+def _still_waiting(simulation: Simulation, host: Host, expectation: Expectation) -> Iterable[str]:
+    """Describe the pending requests that may explain a failure: those of its host, and of the containers it names."""
+    for other in simulation.world.hosts:
+        for pending in simulation.expected.pending[other.index].values():
+            if other is host or pending.user in expectation.shows.split():
+                yield f"still waiting on {other.name}: {waiting_text(simulation, other, pending)}"
 
 
 def lines_of(simulation: Simulation, host: Host, part: str) -> tuple[str, ...]:
-    """Return one part of a host's status. While its agent is down, only earlier responses and DNS records are shown."""
+    """Return one part of a host. While its agent is down, only responses, DNS records and traffic are shown."""
     if part == "answers":
         return tuple(simulation.expected.replies[host.index])
     if part == "names":
         return tuple(_names(host))
+    if part == "reaches":
+        return tuple(_reaches(simulation, host))
     if not isinstance(host.replica, Replica):
         return ()
     return tuple(_READERS[part](host.replica.describe(host.clock.at(simulation.world.now_us))))
@@ -49,6 +64,37 @@ def _names(host: Host) -> Iterable[str]:
     """Yield the records that the DNS server resolves."""
     for key in sorted(host.served):
         yield f"{key} {' '.join(address_text(answer.address) for answer in host.served[key].hosts)}"
+
+
+def _reaches(simulation: Simulation, host: Host) -> Iterable[str]:
+    """Yield a line for each container that a container of a host can ping."""
+    everyone = [(other, *item) for other in simulation.world.hosts for item in _containers(simulation, other)]
+    for name, plug in _containers(simulation, host):
+        for other, other_name, other_plug in everyone:
+            if other_plug is not plug and _gets_reply(simulation, (host, plug), (other, other_plug)):
+                yield f"{name}{REACHES}{other_name}"
+
+
+def _containers(simulation: Simulation, host: Host) -> Iterable[tuple[str, Plug]]:
+    """Yield the interfaces of a host that are up, each with the name of its container in the scenario."""
+    users = simulation.expected.users[host.index].values()
+    names = {user.interface_owner: user.container or user.name for user in users}
+    return ((names.get(plug.endpoint[0], plug.endpoint[0]), plug) for plug in simulation.world.traffic.plugs(host))
+
+
+def _gets_reply(simulation: Simulation, source: tuple[Host, Plug], target: tuple[Host, Plug]) -> bool:
+    """Return whether the ARP request and the echo request of a ping arrive, and a reply returns."""
+    (host, plug), (other, other_plug), probe = source, target, simulation.world.traffic.probe
+    ours, theirs = ([cidr_of(text) for text in end.kernel.addresses_of(at.endpoint)] for end, at in (source, target))
+    packets = [
+        Packet(near.address, far.address, *ICMP) for near in ours for far in theirs if far.address in near.subnet
+    ]
+    there, here = (other.index, other_plug.endpoint), (host.index, plug.endpoint)
+    return (
+        there in probe(host, plug, EVERYBODY).copies
+        and here in probe(other, other_plug, plug.mac).copies
+        and any(there in probe(host, plug, other_plug.mac, packet).copies for packet in packets)
+    )
 
 
 def _alarms(status: Status) -> Iterable[str]:

@@ -13,8 +13,8 @@ I4  Hosts with equal digests hold equal facts, and compute equal views and equal
 I5  No frame passes an unconfigured interface, arrives twice or loops.
 I6  DNS servers resolve the records of reachable hosts, and nothing else.
 I7  No queue grows beyond its limit.
-I8  After faults end, all hosts hold the same facts, kernels are in the desired state, all requests have a response, and
-    no acknowledged change is lost.
+I8  After faults end, all hosts hold the same facts, kernels are in the desired state, all requests that can be served
+    have a response, and no acknowledged change is lost. That stays so.
 I9  After faults end, the overlay forwards frames between all containers.
 I11 Hosts with a password send no unencrypted VXLAN to each other, unless both trust the network.
 I12 An address that was assigned manually on several hosts ends up on exactly one.
@@ -37,29 +37,31 @@ I26 On Docker networks that span hosts by name, no address is allocated twice un
 I27 Also during faults, a working host restarts its containers, and starts new ones while it has a free address.
 I28 After faults end, packets reach exactly the containers on their network that the policies allow.
 I29 No policy is lost, and no deleted policy returns.
+I30 Also during faults, containers whose hosts have had running agents and a working path for 35 s exchange unicast and
+    broadcast, and resolve each other's names.
+I31 Also during faults, a request for an address is answered if a reachable host may safely grant one.
+I32 A service on a named network keeps its address when it restarts on its host.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
-`networks`, I27 in `availability`, I28 in `traffic`, I29 in `policy_revisions`, and the others here, in `rings` and in
-`replicas`.
+`networks`, I27 in `availability`, I28 in `traffic`, I29 in `policy_revisions`, I30 in `connectivity`, I31 in
+`address_requests`, I32 in `kept_addresses`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import islice
 
 from core.config import Recovered
 from core.defaults import IFNAME
 from core.effects import Answer, Effect, ListContainers, Ok, Persist, SetRelay
-from core.events import Event
+from core.events import Event, Received
 from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
-from core.ipam.allocation.pending_reasons import Obstacle
-from core.ipam.slots import HOLDER
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import ContainerAddress, ContainerVeth, KernelObject, Op, OpResult, Verb
 from core.kernel.plan import EXPOSED
@@ -68,14 +70,18 @@ from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
+from sim.action import Action
 from sim.checks import readiness, reinstalls, running_containers, traffic
 from sim.checks import services as serving
+from sim.checks.address_requests import AddressRequestChecks
 from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.availability import REPAIR_US, AvailabilityChecks
 from sim.checks.cluster import ClusterChecks
+from sim.checks.connectivity import ConnectivityChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
+from sim.checks.kept_addresses import KeptAddressChecks
 from sim.checks.lans import LanChecks
 from sim.checks.links import LinkChecks
 from sim.checks.lock import LockChecks
@@ -85,18 +91,13 @@ from sim.checks.policies import PolicyChecks
 from sim.checks.policy_revisions import PolicyRevisionChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
-from sim.checks.replicas import RelayedFacts, contradiction, exceeded_limit, view_difference
+from sim.checks.replicas import RelayedFacts, contradiction, contradiction_count, exceeded_limit, view_difference
 from sim.checks.rings import RingChecks
+from sim.checks.working_paths import WorkingPaths
 from sim.expected.state import Violation
 from sim.faults.operators import Relaunch
 from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
-
-ACCEPTED_OBSTACLES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING, Obstacle.DISAGREED)
-"""Acceptable reasons for a pending request when some hosts stay down, or not all share one range.
-
-`DISAGREED` is `NO_RING` with an alarm: too few hosts have this host's range to form a quorum.
-"""
 
 
 class Checks:
@@ -128,8 +129,21 @@ class Checks:
         self._lans = LanChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
         self._networks = NetworkChecks(simulation, self._duplicates)
+        self._kept_addresses = KeptAddressChecks(simulation)
+        self._contradictions: dict[tuple[int, int], int] = {}
+        """By host and life: how often it has received contradictory gossip."""
+        self._paths = WorkingPaths(simulation)
+        self.connectivity = ConnectivityChecks(simulation, self._paths)
+        self.requests = AddressRequestChecks(
+            simulation, self._facts, rings=self._rings, availability=self._availability, paths=self._paths
+        )
 
     # Checks on each event.
+
+    def performed(self, action: Action) -> None:
+        """Record how a step has changed the world."""
+        self.connectivity.performed(action)
+        self._paths.look()
 
     def sent(self, host: Host, message: Message) -> None:
         """Check I1 on every message that a host sends."""
@@ -159,6 +173,8 @@ class Checks:
                 self._availability.refused(host, pending, answer.reply.why)
             elif pending.kind in ("create-endpoint", "join-network") and host.config.datapath:
                 self._policies.check_protected(host, (user.endpoint, IFNAME))
+            if isinstance(answer.reply, Ok) and pending.kind == "join-network":
+                self._kept_addresses.joined(host, user, answer.reply.text)
         is_unaware = self._duplicates.is_unaware(host)
         addresses = self._simulation.answered(host, answer, is_unaware=is_unaware)
         view = self._rings.of(host)
@@ -228,6 +244,10 @@ class Checks:
         if reinstalls.is_isolated_after_reinstall(self._simulation, host):
             self._duplicates.record_isolated_founder(host)
         self._networks.applied(host)
+        if self._simulation.has_named_networks:
+            self._kept_addresses.applied(host)
+        if self._simulation.forks:
+            self._check_consistent(host, event)
 
     def stepped(self, host: Host) -> None:
         """Record which peers the host reaches. `snapshot` checks whole stores."""
@@ -235,9 +255,15 @@ class Checks:
 
     # Periodic checks.
 
+    def probe(self) -> None:
+        """Check I30, which is cheaper than `snapshot`."""
+        self._paths.look()
+        self.connectivity.snapshot()
+
     def snapshot(self) -> None:
-        """Check I3 to I7 on the whole cluster."""
+        """Check the invariants that hold for the whole cluster at any time."""
         self._rings.check()
+        self.probe()
         self._reachability.snapshot()
         self._mobility.snapshot()
         self._names.snapshot()
@@ -246,6 +272,7 @@ class Checks:
         self._policies.snapshot()
         self._revisions.snapshot()
         self._availability.snapshot()
+        self.requests.snapshot()
         self._lock.snapshot()
         self._lans.snapshot()
         running_containers.snapshot(self._simulation)
@@ -287,7 +314,7 @@ class Checks:
                 self._check_repaired(host, want, problems[-1])
             else:
                 self._differs.pop(host.index, None)
-            problems.extend(self._unanswered(host, replica))
+            problems.extend(self.requests.unanswered(host))
             lost = [other.name for other, _ in replicas if other is not host and not _reaches(replica, other)]
             if lost:
                 problems.append(f"{host.name} does not reach {', '.join(lost)}")
@@ -409,24 +436,16 @@ class Checks:
             if status is not None and (number, number + 1) not in status.disputed:
                 raise Violation(f"I2: {address} is in use twice ({holders}), but {host.name} does not report it")
 
-    def _unanswered(self, host: Host, replica: Replica) -> Iterator[str]:
-        """Yield a host's pending requests, except those for which its status gives an acceptable reason.
-
-        A user may wait for an address that another container has, or for peers that stay down or are in another ring.
-        """
-        requests, scenario = self._expected.pending[host.index], self._simulation.scenario
-        if not requests:
+    def _check_consistent(self, host: Host, event: Event) -> None:
+        """Check that only a restored stream contradicts what a host has of it (I4)."""
+        if not isinstance(host.replica, Replica) or "lying-fsync" in self._simulation.scenario.allow:
             return
-        status = replica.describe(host.clock.at(self._world.now_us))
-        excused = [item.container for item in status.attachments if item.rival]
-        if status.ipam is not None and (
-            len(scenario.members()) < len(self._world.hosts) or "two-rings" in scenario.allow
-        ):
-            is_halted = status.ipam.is_removing
-            excused += [wait.ident for wait in status.ipam.pending if is_halted or wait.obstacle in ACCEPTED_OBSTACLES]
-        for request, pending in requests.items():
-            if (HOLDER if pending.kind == "join-network" else pending.user) not in excused:
-                yield f"{host.name} has not answered request {request}: {pending}"
+        count, before = contradiction_count(host.replica), self._contradictions.get((host.index, host.life), 0)
+        self._contradictions[host.index, host.life] = count
+        if count > before and isinstance(event, Received) and isinstance(event.message, Deltas):
+            restored = [delta for delta in event.message.deltas if delta.origin in self._simulation.forks]
+            if count - before > len(restored):
+                raise Violation(f"I4: {host.name} {contradiction(host.replica)}")
 
 
 def _difference(replicas: list[tuple[Host, Replica]]) -> str:

@@ -34,6 +34,7 @@ from core.kernel.objects import (
 from core.kernel.plan import EXPOSED, attachment_of
 from core.replica import Replica
 from crdt.store import Store
+from sim.checks.traffic import drops_text
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -271,8 +272,7 @@ class ReachabilityChecks:
             yield f"I9: a broadcast from {sender} is sent to a host that drops it: {self._drops_text(trace)}"
 
     def _drops_text(self, trace: PacketTrace) -> str:
-        drops = "; ".join(self._drop_text(drop) for drop in trace.drops[:3]) or "not delivered"
-        return f"{drops} (path: {self._path_text(trace)})"
+        return f"{drops_text(self._hosts, trace)} (path: {self._path_text(trace)})"
 
     def _drop_text(self, drop: Drop) -> str:
         return f"dropped at {self._hosts[drop.host].name}, {drop.why}: {drop.about}"

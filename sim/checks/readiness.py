@@ -17,7 +17,7 @@ from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
 from core.policy.workloads import workload_of
 from core.replica import Replica
-from sim.faults.docker_plugin import BRIDGE, NEIGHBOUR, NEIGHBOUR_ADDRESS, PRIVATE_NAME, dns_name, dotted_alias, running
+from sim.faults.docker_plugin import BRIDGE, NEIGHBOUR, NEIGHBOUR_ADDRESS, PRIVATE_NAME, dns_name, running
 from sim.faults.readiness import SERVICE
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -64,9 +64,9 @@ def _derived_differences(simulation: Simulation, host: Host, replica: Replica, i
         private = {other.name: () for other in others if other.endpoints[-1].network == BRIDGE}
         private |= dict.fromkeys((NEIGHBOUR, PRIVATE_NAME), (NEIGHBOUR_ADDRESS,))
     network = item.endpoints[0].network if item.endpoints[0].is_named else ""
-    alias = dns_name(dotted_alias(item.id), network) if network else f"{dotted_alias(item.id)}."
+    aliases = (f"{it}." if "." in it and not network else dns_name(it, network) for it in item.endpoints[0].aliases)
     aspects = {
-        "names": (names, sorted(dict.fromkeys((dns_name(item.id, network), dns_name(item.name, network), alias)))),
+        "names": (names, sorted(dict.fromkeys((dns_name(item.id, network), dns_name(item.name, network), *aliases)))),
         "network": (
             (attachment and attachment.network, relay and relay.networks),
             (network, (network,) if network else ()),

@@ -50,6 +50,11 @@ def contradiction(replica: Replica) -> str:
     )
 
 
+def contradiction_count(replica: Replica) -> int:
+    """Return how many deltas have contradicted what a replica held."""
+    return replica.marks.get("gossip.equivocation", 0) + replica.marks.get("gossip.corrupt-replaced", 0)
+
+
 def _staleness(replica: Replica) -> str:
     """Describe the first kind of fact for which a rebuilt index differs from the replica's; else empty."""
     facts = replica.facts

@@ -8,7 +8,7 @@ on. Containers with a conflict that hosts must report (I2, I26) are not compared
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
@@ -19,7 +19,7 @@ from sim.checks.policies import TESTED_PORTS, is_allowed, published_workload, se
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.packet_filter import Packet
-from sim.world.packets import Plug
+from sim.world.packets import PacketTrace, Plug
 
 GROUP, GROUP_MAC = address_of("239.1.2.3"), "01:00:5e:01:02:03"
 ALIKE_MAX = 2
@@ -52,15 +52,34 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                     yield from _send(simulation, sender, [other], other.plug.mac, Packet(source, target, *service))
 
 
+def container_of(host: Host, plug: Plug, network: str) -> Container:
+    """Return the container at an interface of a running host."""
+    assert isinstance(host.replica, Replica), "its agent is running"
+    cidrs = tuple(map(cidr_of, host.kernel.addresses_of(plug.endpoint)))
+    return Container(host, host.replica, plug, cidrs, network, published_workload(host.replica, plug.endpoint[0]))
+
+
+def allowed_packet(sender: Container, other: Container) -> Packet | None:
+    """Return a packet that networks and policies allow from one container to another; None if there may be none."""
+    for source, target in product(sender.cidrs[:1], other.cidrs[:1]):
+        packet = Packet(source.address, target.address, *TESTED_PORTS[0])
+        if source != target and _are_neighbours(sender, other, packet) and _do_policies_allow(sender, other, packet):
+            return packet
+    return None
+
+
+def drops_text(hosts: Sequence[Host], trace: PacketTrace) -> str:
+    """Describe where and why the first copies of a frame were dropped."""
+    drops = (f"dropped at {hosts[drop.host].name}, {drop.why}: {drop.about}" for drop in trace.drops[:3])
+    return "; ".join(drops) or "not delivered"
+
+
 def _containers(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[Container]:
     every = []
-    for host, replica in replicas:
+    for host, _ in replicas:
         networks = {user.endpoint: user.network for user in simulation.expected.users[host.index].values()}
         for plug in simulation.world.traffic.plugs(host):
-            name, cidrs = plug.endpoint[0], tuple(map(cidr_of, host.kernel.addresses_of(plug.endpoint)))
-            every.append(
-                Container(host, replica, plug, cidrs, networks.get(name, ""), published_workload(replica, name))
-            )
+            every.append(container_of(host, plug, networks.get(plug.endpoint[0], "")))
     uses, alike = Counter(cidr.address for item in every for cidr in item.cidrs), Counter[object]()
     for item in every:
         port = item.host.kernel.tables().filter.ports.get(item.plug.endpoint)

@@ -43,6 +43,11 @@ class User:
     network: str = ""
     """The named network of such a container, on which it has no lease; empty for the network `weave`."""
 
+    @property
+    def interface_owner(self) -> str:
+        """The name under which the agent and the kernel know its interface."""
+        return self.endpoint or self.name
+
 
 @dataclass(frozen=True, slots=True)
 class Pending:
@@ -59,6 +64,8 @@ class Pending:
     """The claimed address; empty if any address is acceptable."""
     label: str = ""
     """The label of the pod that is being attached; empty for other containers."""
+    subnet: str = ""
+    """The subnet to allocate in, or the manually assigned address, as a CIDR; empty for the default subnets."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,6 +30,8 @@ class Tally:
         self.seeds = 0
         self.failed = 0
         """Number of seeds with a violation."""
+        self.partitioned = 0
+        """Number of seeds that checked connectivity during a partition."""
         self.virtual_ms = 0
         self.cpu_ms = 0
         self.events = 0
@@ -45,6 +47,7 @@ class Tally:
         """Add a result to the totals."""
         self.seeds += 1
         self.failed += bool(result.violation)
+        self.partitioned += bool(result.partition_probes)
         self.virtual_ms += result.virtual_ms
         self.cpu_ms += result.cpu_ms
         self.events += result.events
@@ -64,6 +67,7 @@ class Tally:
 
     def lines(self) -> Iterator[str]:
         """Yield the lines of the coverage report."""
+        yield f"Connectivity was checked during a partition in {self.partitioned:,} of {self.seeds:,} runs"
         count = len(MARKS) - len(FORBIDDEN_MARKS)
         yield f"Marks: {count - len(self.unmarked)} of {count} reached"
         if self.unmarked:

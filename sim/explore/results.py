@@ -13,7 +13,7 @@ import json
 import os
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, fields
+from dataclasses import MISSING, asdict, dataclass, fields
 from functools import cache
 from hashlib import blake2b
 from pathlib import Path
@@ -58,6 +58,8 @@ class Result:
     """How often each kind of action was applied."""
     outcomes: dict[str, int]
     """Responses by kind of request. Refusals are counted as `no <kind>`."""
+    partition_probes: int = 0
+    """How often two containers had to reach each other during a partition."""
 
     @property
     def invariant(self) -> str:
@@ -107,6 +109,7 @@ def find(seed: int, profile: str, make: MakeReplica = Replica) -> Finding:
         marks=report.marks,
         actions=report.actions,
         outcomes=report.outcomes,
+        partition_probes=report.partition_probes,
     )
     return Finding(result, dump(report.scenario) if report.violation else "")
 
@@ -132,9 +135,9 @@ def result_of(line: str) -> Result:
     if not isinstance(record, dict):
         raise ResultError("expected an object")
     for field in fields(Result):
-        if field.name not in record:
+        if field.name not in record and field.default is MISSING:
             raise ResultError(f"field '{field.name}': missing")
-        if not _KINDS[str(field.type)](record[field.name]):
+        if not _KINDS[str(field.type)](record.get(field.name, field.default)):
             raise ResultError(f"field '{field.name}': expected {_NAMES[str(field.type)]}")
     for name in record:
         if name not in Result.__dataclass_fields__:

@@ -153,15 +153,3 @@ def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
     until_ms = context.simulation.world.now_us // 1000 + BURST_MS
     context.schedule.plan(until_ms, lambda: iter((ReleaseAddresses(index, names),)))
     yield AllocateAddresses(index, names)
-
-
-def release_idle_addresses(simulation: Simulation) -> None:
-    """Release all addresses that are not attached, because pending requests may be waiting for them."""
-    for host in simulation.world.hosts:
-        free = [user.name for user in simulation.idle_users(host, is_attached=False)]
-        if free:
-            ReleaseAddresses(HostIndex(host.index), tuple(free)).apply(simulation)
-    while simulation.abandoned:
-        (index, name), _ = simulation.abandoned.popitem()
-        if name not in simulation.expected.users[index]:
-            simulation.command(simulation.world.hosts[index], name, "give-back", Free(name, ""))

@@ -53,10 +53,8 @@ class DeleteNode(HostAction):
         host, server = simulation.world.hosts[self.host], simulation.api_server
         if server is None or not host.is_powered_off or not server.delete(host.index):
             return False
-        for name, user in tuple(simulation.expected.users[host.index].items()):
+        for name in tuple(simulation.expected.users[host.index]):
             simulation.expected.release_all(host.index, name)
-            if not user.is_attached:
-                simulation.abandoned.add((host.index, name))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

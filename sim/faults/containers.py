@@ -55,7 +55,8 @@ class Attach(HostAction):
             workload = pod(name, self.label)
             simulation.expected.pods.record_request(host.index, name)
         names = name_of(name), TOGETHER
-        request = simulation.new_request(host, name, "attach-given" if addresses else "attach", label=self.label)
+        kind = "attach-given" if addresses else "attach"
+        request = simulation.new_request(host, name, kind, label=self.label, subnet=self.address)
         request_event = AttachRequested(
             request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload
         )
@@ -116,7 +117,7 @@ class Move(HostAction):
             assert isinstance(item, ContainerAddress), "checked above"
             request = simulation.new_request(other, item.container, "move-out")
             simulation.world.apply(other, DetachRequested(request, item.container, item.ifname, (self.address,)))
-        request = simulation.new_request(host, name, "move-in")
+        request = simulation.new_request(host, name, "move-in", subnet=self.address)
         simulation.world.apply(host, AttachRequested(request, name, "ethwe", netns_of(name), (self.address,), True))
         return True
 

@@ -41,6 +41,8 @@ BRIDGE, NEIGHBOUR, PRIVATE_NAME = "back", "vault", "db"
 """A network of Docker's own, the container that each host has only there, and its alias."""
 NEIGHBOUR_ADDRESS = "172.18.0.2"
 PROJECT = "stack"
+PROJECTS, SERVICE = ("shop", "blog"), "cache"
+"""Two further Compose projects, and the alias that all their containers have."""
 SIGTERM = 15
 DURABLE_US = 100_000
 """Interval between checks whether the names of a new container are on disk."""
@@ -78,6 +80,8 @@ class StartPluginContainer(HostAction):
     """Which of its host's addresses in that network it prefers, counted from 1; 0 for any."""
     label: str = ""
     """A label for policies, such as `app=a`."""
+    project: str = ""
+    """Its Compose project, in which it has the alias `cache`; empty for the default project, without that alias."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
@@ -93,7 +97,7 @@ class StartPluginContainer(HostAction):
                 host, NEIGHBOUR, Description(NEIGHBOUR, NEIGHBOUR, READY, False, (endpoint,))
             )
         simulation.has_named_networks |= bool(self.network)
-        created = _created(self.container, self.network, self.label, is_on_bridge=self.is_on_bridge)
+        created = _created(self)
         known[self.container] = PluginContainer(created, self.network, self.position)
         simulation.docker.change_on_network(host, self.container, created)
         _start(simulation, host, known[self.container])
@@ -199,7 +203,7 @@ class _Start:
 
     def allocate(self, subnet: str) -> None:
         command = Allocate(self.user.name, subnet)
-        self._send("take", lambda request: CommandReceived(request, command), self._create_endpoint)
+        self._send("take", lambda request: CommandReceived(request, command), self._create_endpoint, subnet)
 
     def join_network(self) -> None:
         def joined(cidr: str) -> None:
@@ -244,7 +248,9 @@ class _Start:
         else:
             self.simulation.world.schedule(DURABLE_US, self._await_names)
 
-    def _send(self, kind: str, event_of: Callable[[RequestId], Event], then: Callable[[str], None]) -> None:
+    def _send(
+        self, kind: str, event_of: Callable[[RequestId], Event], then: Callable[[str], None], subnet: str = ""
+    ) -> None:
         simulation, host, user, life = self.simulation, self.host, self.user, self.host.life
 
         def answered(answer: Answer | None) -> None:
@@ -258,7 +264,7 @@ class _Start:
         if host.replica is None:
             answered(None)
             return
-        request: RequestId = simulation.new_request(host, user.name, kind)
+        request: RequestId = simulation.new_request(host, user.name, kind, subnet=subnet)
         simulation.on_reply[host.index, request] = answered
         simulation.world.apply(host, event_of(request))
 
@@ -271,7 +277,8 @@ def changes(context: GeneratorContext) -> Iterator[Action]:
         yield StopPluginContainer(HostIndex(host.index), context.entropy.choice(containers))
     elif has_room(context, host):
         name = f"d{context.next('plugin container')}"
-        yield StartPluginContainer(HostIndex(host.index), name, context.entropy.random() < ON_BRIDGE)
+        is_on_bridge, project = context.entropy.random() < ON_BRIDGE, context.entropy.choice(PROJECTS)
+        yield StartPluginContainer(HostIndex(host.index), name, is_on_bridge, project=project)
     for action, chance in ((RenamePluginContainer, RENAMED), (SignalPluginContainer, SIGNALLED)):
         if containers and context.entropy.random() < chance:
             yield action(HostIndex(host.index), context.entropy.choice(containers))
@@ -289,7 +296,8 @@ def network_changes(context: GeneratorContext) -> Iterator[Action]:
         count = sum(bool(user.network) for user in simulation.expected.users[host.index].values())
         for _ in range(min(entropy.choice(REPLICAS), ON_NETWORKS_MAX - count)):
             name, position = f"n{context.next('network container')}", entropy.choice(POSITIONS)
-            yield StartPluginContainer(HostIndex(host.index), name, False, network, position, entropy.choice(LABELS))
+            label, project = entropy.choice(LABELS), entropy.choice(PROJECTS)
+            yield StartPluginContainer(HostIndex(host.index), name, False, network, position, label, project)
 
 
 def restarts(context: GeneratorContext) -> Iterator[Action]:
@@ -307,13 +315,6 @@ def restart_all(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Restart the containers that have run on a host, as their restart policies do after a reboot."""
     containers = context.simulation.plugin_containers.get(host.index, {})
     yield from (RestartPluginContainer(HostIndex(host.index), ident) for ident, it in containers.items() if it.is_kept)
-
-
-def stop_all(simulation: Simulation) -> None:
-    """Stop all running containers."""
-    for host in simulation.world.hosts:
-        for container in _containers(simulation, host):
-            StopPluginContainer(HostIndex(host.index), container).apply(simulation)
 
 
 def running(simulation: Simulation, host: Host) -> dict[str, Description]:
@@ -364,17 +365,19 @@ def _start(simulation: Simulation, host: Host, container: PluginContainer) -> No
         _Start(simulation, host, user, container).allocate(str(host.config.universe.parts[0]))
 
 
-def _created(container: str, network: str, label: str, *, is_on_bridge: bool) -> Description:
-    name, aliases = network or DOCKER_NETWORK, (dotted_alias(container),)
+def _created(start: StartPluginContainer) -> Description:
+    container, network, label = start.container, start.network, start.label
+    name = network or DOCKER_NETWORK
+    aliases = (dotted_alias(container), SERVICE) if start.project else (dotted_alias(container),)
     endpoints = [Endpoint(name, is_ours=True, aliases=aliases, has_relay=True, is_named=bool(network))]
-    endpoints += [Endpoint(BRIDGE)] if is_on_bridge else []
+    endpoints += [Endpoint(BRIDGE)] if start.is_on_bridge else []
     return Description(
         container,
         container,
         STOPPED,
         is_member=True,
         endpoints=tuple(endpoints),
-        project=PROJECT,
+        project=start.project or PROJECT,
         labels=(),
         hostname=Hostname(container),
         namespace="default",

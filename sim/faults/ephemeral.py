@@ -38,7 +38,7 @@ FIRST_ADDRESS_MS = (100, 2_000)
 
 @dataclass(frozen=True, slots=True)
 class ShutDown(HostAction):
-    """The machine shuts down. If the host is ephemeral, its agent first hands its free addresses back."""
+    """The agent stops, and the machine powers off. An ephemeral host first hands its free addresses back."""
 
     tone = ActionCategory.USE
     phrases = ("a machine shuts down", "machines shut down {} times")
@@ -50,7 +50,7 @@ class ShutDown(HostAction):
         if host.config.ephemeral_ms:
             simulation.command(host, "", "shut-down", HandBack())
         else:
-            simulation.world.crash(host, power=True)
+            simulation.world.shut_down(host)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

@@ -51,6 +51,10 @@ class Schedule:
 
         self.plan(at_ms, decide)
 
+    def clear(self) -> None:
+        """Cancel all choices."""
+        self._heap.clear()
+
     def next_ms(self) -> int | None:
         """Return the time of the next choice."""
         return self._heap[0][0] if self._heap else None

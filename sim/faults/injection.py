@@ -17,7 +17,6 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from sim.faults import (
-    addresses,
     ageing,
     clusters,
     disks,
@@ -30,14 +29,16 @@ from sim.faults import (
     lock,
     machines,
     operators,
+    outages,
     passwords,
     reinstalls,
     removals,
     restores,
 )
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
-from sim.generate import SWARM, base_profile, features_of, start_span
+from sim.generate import SWARM, base_profile, features_of, random_phase_ms, start_span
 from sim.simulation import Simulation
+from sim.world.host import Host
 
 # Changing the order changes the run of every seed.
 GENERATORS: dict[str, Generator] = {
@@ -203,8 +204,8 @@ class FaultInjector:
 def end_faults(simulation: Simulation) -> None:
     """End all faults for the hosts that must converge, and power off the others permanently.
 
-    Paths are repaired first, then machines, then the operators' settings. Unresponsive service endpoints stay that way,
-    because the cluster must converge in that state too.
+    Paths are repaired first, then machines, then each `weave forget` is undone. Unresponsive service endpoints stay
+    that way, because the cluster must converge in that state too.
     """
     simulation.have_faults_ended = True
     for topic in (links, kernels, machines, operators, clusters):
@@ -212,16 +213,27 @@ def end_faults(simulation: Simulation) -> None:
     simulation.world.tunnels.look()
 
 
-def free_idle_addresses(simulation: Simulation) -> None:
-    """Release all addresses that are not attached, because pending requests may be waiting for them."""
-    addresses.release_idle_addresses(simulation)
-    if not simulation.scenario.kernels:
-        # The ranges of these runs are too small for containers to keep their addresses.
-        docker_plugin.stop_all(simulation)
+def has_faults(simulation: Simulation) -> bool:
+    """Return whether `end_faults` would change anything."""
+    members, server = simulation.scenario.members(), simulation.api_server
+    if simulation.world.network.has_faults or simulation.forgotten or (server is not None and server.is_away):
+        return True
+    return any(
+        _is_impaired(host) if host.index in members else host.replica is not None for host in simulation.world.hosts
+    )
+
+
+def _is_impaired(host: Host) -> bool:
+    has_disk_fault = host.disk.is_full or host.disk.is_read_only or host.disk.slow_us > 0
+    has_kernel_fault = host.netlink.has_faults or bool(host.kernel.foreign)
+    return host.replica is None or host.is_paused or has_disk_fault or has_kernel_fault
 
 
 def _mix_of(simulation: Simulation, seed: str, profile: str) -> Mix:
-    mix, until_ms = MIXES.get(base_profile(seed, profile), Mix()), simulation.scenario.until_ms
+    mix, until_ms = (
+        MIXES.get(base_profile(seed, profile), Mix()),
+        random_phase_ms(simulation.scenario, features_of(seed, profile)),
+    )
     if profile != SWARM:
         return mix
     loses_state = "state-loss" in features_of(seed, profile)
@@ -229,6 +241,9 @@ def _mix_of(simulation: Simulation, seed: str, profile: str) -> Mix:
 
 
 def _schedule_features(context: GeneratorContext, features: tuple[str, ...], first_ms: int) -> None:
-    span_ms = context.simulation.scenario.until_ms - first_ms
+    end_ms = random_phase_ms(context.simulation.scenario, features)
+    span_ms = end_ms - first_ms
+    if "outage" in features:
+        context.schedule.plan(end_ms, partial(outages.outage, context))
     for generator, count in (FEATURE_GENERATORS[name] for name in features if name in FEATURE_GENERATORS):
         context.schedule.every(first_ms, (0, 2 * span_ms // count), context.entropy, partial(generator, context))

@@ -44,7 +44,7 @@ class Expose(HostAction):
         if name not in simulation.expected.users[host.index] and not simulation.new_user(host, name, is_attached=False):
             return False
         wanted = (self.address,) if self.address else ()
-        request = simulation.new_request(host, name, "expose")
+        request = simulation.new_request(host, name, "expose", subnet=self.address)
         request_event = AttachRequested(request, *EXPOSED, HOST_NETNS, wanted, False, masquerade=self.masquerade)
         simulation.world.apply(host, request_event)
         return True
@@ -84,7 +84,10 @@ class ConnectTo(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        return self.target != self.host and simulation.operate(host, Connect((address_of(self.target),), False))
+        if self.target == self.host or host.replica is None:
+            return False
+        simulation.forgotten.discard((self.host, self.target))
+        return simulation.operate(host, Connect((address_of(self.target),), False))
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"connect {names[self.target]}"
@@ -100,7 +103,10 @@ class ForgetTarget(HostAction):
     phrases = ("an operator forgets a peer", "operators forget peers {} times")
 
     def apply(self, simulation: Simulation) -> bool:
-        return simulation.operate(simulation.world.hosts[self.host], Forget((address_of(self.target),)))
+        host = simulation.world.hosts[self.host]
+        if host.replica is not None:
+            simulation.forgotten.add((self.host, self.target))
+        return simulation.operate(host, Forget((address_of(self.target),)))
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"forget {names[self.target]}"
@@ -242,10 +248,7 @@ def hidden(_context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """Restore every host's dial targets. Kubernetes nodes discover each other without them."""
-    if simulation.scenario.cluster:
-        return
-    for host in simulation.world.hosts:
-        # A forgotten target could keep the host disconnected forever.
-        for target in simulation.scenario.hosts[host.index].targets:
-            simulation.operate(host, Connect((address_of(target),), False))
+    """Undo each `weave forget` of a launch target. Any other command would do the agents' work for them."""
+    for index, target in tuple(simulation.forgotten):
+        if address_of(target) in simulation.world.hosts[index].config.targets:
+            ConnectTo(HostIndex(index), HostIndex(target)).apply(simulation)

@@ -8,27 +8,37 @@ from functools import partial
 from sim.action import Action, HostIndex
 from sim.faults import docker_plugin, policies
 from sim.faults.disks import BackUp, RollBack
-from sim.faults.generator import PAUSE_MS, REPAIR_MS, GeneratorContext
+from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.faults.links import Heal, Split
 from sim.faults.machines import Start
 
 SERVER = HostIndex(0)
 STALE_PROBABILITY = 0.4
 """Probability that the last host misses the changes after the backup, and is the first to reconnect."""
+SPREAD_MS = (1_100, 2_500)
+"""Time for a change to reach the other hosts' disks. Meanwhile, the server should not give addresses away."""
 
 
 def restores(context: GeneratorContext) -> Iterator[Action]:
-    """Back the server up, change a policy there, and restore it later."""
+    """Apply a policy on the server. Then back the server up, change or remove the policy, and restore the backup."""
+    if context.simulation.can_call(context.simulation.world.hosts[SERVER]):
+        return
+    policy, spec = context.entropy.randint(1, policies.POLICIES_MAX), context.entropy.randrange(len(policies.SPECS))
+    yield policies.ApplyPolicy(SERVER, policy, spec)
+    context.later(SPREAD_MS, partial(_back_up, context, policy, spec))
+
+
+def _back_up(context: GeneratorContext, policy: int, spec: int) -> Iterator[Action]:
     hosts = context.simulation.world.hosts
-    if context.simulation.can_call(hosts[SERVER]) or not context.simulation.is_in_agreement():
+    if not context.simulation.is_in_agreement():
         return
     yield BackUp(SERVER)
     stale = (HostIndex(len(hosts) - 1),) if len(hosts) > 2 and context.entropy.random() < STALE_PROBABILITY else ()
     if stale:
         yield Split(stale)
-    for change in (policies.applied, policies.removed):
-        yield from change(context, hosts[SERVER])
-    context.later(PAUSE_MS, partial(_restore, context, stale))
+    changes = (policies.ApplyPolicy(SERVER, policy, spec + 1), policies.RemovePolicy(SERVER, policy))
+    yield context.entropy.choice(changes)
+    context.later(SPREAD_MS, partial(_restore, context, stale))
 
 
 def _restore(context: GeneratorContext, stale: tuple[HostIndex, ...]) -> Iterator[Action]:

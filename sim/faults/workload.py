@@ -13,7 +13,7 @@ from functools import partial
 from sim.action import Action
 from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services, subnets
 from sim.faults.generator import Generator, GeneratorContext, Schedule
-from sim.generate import SWARM, base_profile, features_of
+from sim.generate import SWARM, base_profile, features_of, random_phase_ms
 from sim.scenario import Scenario
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -45,10 +45,11 @@ class Workload:
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str = "all") -> None:
         features, is_swarm = features_of(seed, profile), profile == SWARM
+        duration_ms = random_phase_ms(simulation.scenario, features)
 
         def every(span_ms: tuple[int, int], context: GeneratorContext, generator: Generator, count: int) -> None:
             """Schedule a generator. In `swarm`, it runs about `count` times in any run, to bound the cost."""
-            span_ms = (span_ms[0], 2 * simulation.scenario.until_ms // count) if is_swarm else span_ms
+            span_ms = (span_ms[0], 2 * duration_ms // count) if is_swarm else span_ms
             schedule.every(0, span_ms, context.entropy, partial(generator, context))
 
         def context_of(name: str) -> GeneratorContext:
@@ -56,7 +57,7 @@ class Workload:
             return GeneratorContext(simulation, schedule, random.Random(f"{seed}/{name}"))
 
         if "networks" in features:
-            pause_ms = NETWORKS_MS if simulation.scenario.until_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
+            pause_ms = NETWORKS_MS if duration_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
             every(pause_ms, context_of("named"), docker_plugin.network_changes, 3)
         profile = base_profile(seed, profile)
         context, is_slow = context_of("workload"), profile in SLOW_PROFILES

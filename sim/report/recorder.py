@@ -45,7 +45,7 @@ from sim.report.run_log import (
     Sent,
     Wrote,
 )
-from sim.run import MakeReplica, Report, Run
+from sim.run import MakeReplica, Report, Run, checked
 from sim.scenario import Scenario
 from sim.world.host import Host
 
@@ -57,7 +57,7 @@ PATHS_HOSTS_MAX = 64
 
 def record_run(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> RunLog:
     """Run a scenario and return its log. With a profile, the actions are generated from its seed."""
-    run = Run(scenario, make, profile=profile)
+    run = Run(checked(scenario, profile), make, profile=profile)
     recorder = RunRecorder(run)
     return recorder.log(run.play())
 
@@ -96,8 +96,11 @@ class RunRecorder:
         faults_end_us = min(self._faults_end_us, now_us)
         if self._cuts and faults_end_us < now_us:
             self._retained.append(PathsCut(faults_end_us, ()))
+        # After convergence, a run only checks that nothing happens any more.
+        end_us = now_us if report.violation else min(now_us, faults_end_us + report.converged_ms * 1000)
         entries = sorted([*self._retained, *self._recent], key=attrgetter("at_us"))
-        return RunLog(report, tuple(entries), self._recent_count - len(self._recent), faults_end_us, now_us)
+        shown = tuple(entry for entry in entries if entry.at_us <= end_us)
+        return RunLog(report, shown, self._recent_count - len(self._recent), faults_end_us, end_us)
 
     def performed(self, action: Action) -> None:
         """Record an action, and its effect on connectivity."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from sim.action import Action, action_name
+from sim.action import Action, step_name
 from sim.checks import invariants as checks
 from sim.report.describe import Describer
 from sim.report.run_log import RunLog
@@ -39,7 +39,8 @@ def result_text_of(log: RunLog) -> ResultText:
     violation = log.report.violation
     at = f"at {log.end_us / 1_000_000:.3f} s"
     if not violation:
-        took = f"{(log.end_us - log.faults_end_us) / 1_000_000:.1f} s"
+        recovery_ms = log.report.recovery_ms
+        took = f"{(log.report.converged_ms if recovery_ms is None else recovery_ms) / 1000:.1f} s"
         return ResultText(True, "passed", f"All invariants hold; converged in {took}", "", "")
     text = Describer(log.report.scenario).plain(violation)
     if text.startswith("crash:"):
@@ -113,5 +114,5 @@ def _weight(actions: list[Action]) -> int:
 def _phrase(kind: type[Action], count: int) -> str:
     once, often = kind.phrases
     if not once:
-        return f"{action_name(kind)} {number_word(count)} time{'s' if count > 1 else ''}"
+        return f"{step_name(kind)} {number_word(count)} time{'s' if count > 1 else ''}"
     return once if count == 1 else often.format(number_word(count))

@@ -182,6 +182,23 @@ class Network:
             and route not in self._permanent_blocks
         )
 
+    def is_cut(self, one: int, other: int) -> bool:
+        """Return whether a partition separates two hosts in either direction."""
+        return (one, other) in self._cuts or (other, one) in self._cuts
+
+    def is_intact(self, source: int, target: int) -> bool:
+        """Return whether messages of any size arrive uncorrupted, and no NAT expires a connection that is in use."""
+        link, nat = self._links.get((source, target)), self.nat(source, target)
+        return (link is None or not (link.path.size_max or link.path.corrupt_percent)) and not (nat and nat.expiry_us)
+
+    @property
+    def has_faults(self) -> bool:
+        """Whether `heal` or `end_link_faults` would repair anything."""
+        is_impaired = any(link.path != link.origin for link in self._links.values())
+        is_clogged = any(link.clogged_until_us > self._clock() for link in self._links.values())
+        is_expiring = any(nat.expiry_us for nat in self._nats.values())
+        return bool(self._cuts or self._blocks or self._loss_percent or is_impaired or is_clogged or is_expiring)
+
     def size_max(self, source: int, target: int) -> int:
         """Return the size of the largest packet that passes from one host to another; 0 for no limit."""
         link = self._links.get((source, target))

@@ -79,12 +79,19 @@ class Traffic:
         self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None, *, packet: Packet | None = None
     ) -> PacketTrace:
         """Send one frame to a MAC address."""
-        tables = [other.kernel.tables() for other in self._hosts]
-        source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
         entry = host.kernel.macs.get(target)
-        if arp is None and entry is not None and entry.peer in tables[host.index].hops:
+        if arp is None and entry is not None and entry.peer in host.kernel.tables().hops:
             self.talked.setdefault(host.index, OrderedSet()).add(entry.peer)
-        trace = send(tables, host.index, ifindex, Frame(source, target, arp, packet), self._wires, self._tunnels.sleeve)
+        source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
+        return self._forward(host, ifindex, Frame(source, target, arp, packet))
+
+    def probe(self, host: Host, plug: Plug, target: str, packet: Packet | None = None) -> PacketTrace:
+        """Send a frame that does not count as traffic, so that a large network opens no direct path for it."""
+        return self._forward(host, plug.ifindex, Frame(plug.mac, target, None, packet))
+
+    def _forward(self, host: Host, ifindex: int, frame: Frame) -> PacketTrace:
+        tables = [other.kernel.tables() for other in self._hosts]
+        trace = send(tables, host.index, ifindex, frame, self._wires, self._tunnels.sleeve)
         for other in self._hosts:
             other.kernel.learn(other.index, trace)
         return trace

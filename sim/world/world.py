@@ -216,6 +216,11 @@ class World:
         if self.watcher is not None:
             self.watcher.crashed(host)
 
+    def shut_down(self, host: Host) -> None:
+        """Power a machine off in good order. The agent stops first, so its peers see its connections close."""
+        self.crash(host, power=False)
+        self.crash(host, power=True)
+
     def apply(self, host: Host, event: Event) -> None:
         """Deliver an event to an agent, and execute its effects in order."""
         if host.replica is None:

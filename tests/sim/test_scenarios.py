@@ -16,15 +16,26 @@ from sim.scenario_file import load
 
 DIRECTORY = Path(__file__).parent / "scenarios"
 SCENARIOS = {path.stem: load(path.read_text("utf-8")) for path in sorted(DIRECTORY.glob("*.json"))}
+RELEASED = sorted(DIRECTORY.with_name("released").glob("*.json"))
+"""Files as version 0.10.0 had them. They must never be edited."""
 NUMBER = re.compile(r"weave-(t?\d+)-")
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_known_weave_net_failure_violates_no_invariant_and_is_reported(name: str) -> None:
+def test_known_weave_net_failure_violates_no_invariant_and_is_reported(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # These scenarios must quote today's messages.
+    monkeypatch.setattr("sim.checks.expectations.former_wordings", lambda _: ())
     scenario = SCENARIOS[name]
     report = play(scenario)
     assert not report.violation, f"see: python -m sim timeline tests/sim/scenarios/{name}.json"
     assert report.scenario.steps == scenario.steps, "no step was skipped"
+
+
+@pytest.mark.parametrize("path", RELEASED, ids=lambda path: path.stem)
+def test_file_with_former_names_and_wordings_still_passes(path: Path) -> None:
+    assert not play(load(path.read_text("utf-8"))).violation
 
 
 @pytest.mark.parametrize("name", SCENARIOS)

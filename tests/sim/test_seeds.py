@@ -102,6 +102,7 @@ def test_profiles_that_replace_hosts_violate_no_invariant(turnover: tuple[Campai
 
 def test_swarm_profile_violates_no_invariant(swarm: Campaign) -> None:
     assert swarm.is_clean, str(swarm)
+    assert swarm.tally.partitioned >= len(SWARM_SEEDS) // 2
 
 
 def test_every_kind_of_action_is_applied_by_some_seed(

@@ -33,6 +33,8 @@ def test_every_tutorial_code_block_prints_the_documented_output(
         assert output_matches(printed.getvalue(), expected, varying_of(comments)), (
             f"{code}\nprints\n{printed.getvalue()}"
         )
+    (first_test,) = (value for name, value in scope.items() if name.startswith("test_"))
+    first_test()
     assert len(scope["long"].steps) > 20
     assert len(scope["small"].scenario.steps) <= 6
     assert scope["small"].violation.startswith("I3:")

@@ -33,3 +33,7 @@ def test_all_pairs_of_features_meet_in_swarm_and_most_runs_have_partitions() -> 
     runs = [features_of(seed, SWARM) for seed in range(200)]
     assert {pair for run in runs for pair in combinations(run, 2)} >= set(combinations(FEATURES, 2))
     assert sum("partitions" in run and len(draw(seed, SWARM).hosts) > 1 for seed, run in enumerate(runs)) > 140
+
+
+def test_most_runs_of_swarm_end_with_a_partition_that_leaves_two_hosts_together() -> None:
+    assert sum("outage" in features_of(seed, SWARM) and len(draw(seed, SWARM).hosts) > 2 for seed in range(100)) > 70

@@ -16,10 +16,10 @@ from sim.scenario import HostSpec, Scenario, Step
 REPORT = play(Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 1_000))
 
 
-def test_report_shows_the_run_size_trace_hash_and_convergence_time() -> None:
+def test_report_shows_the_run_size_trace_hash_and_result() -> None:
     lines = str(REPORT).splitlines()
     assert lines[0].startswith("hosts: 1, steps: 0, ")
-    assert lines[1:] == [f"proof {REPORT.proof}", "all invariants hold; converged 0.1 s after faults ended"]
+    assert lines[1:] == [f"proof {REPORT.proof}", "all invariants hold"]
 
 
 def test_report_shows_the_violation_as_text_and_as_escaped_html() -> None:

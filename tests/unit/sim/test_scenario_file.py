@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from sim.actions import AllocateAddresses, Cut, Relaunch, Split
+from sim.action import field_types, step_name
+from sim.actions import ACTIONS, AllocateAddresses, Cut, Relaunch, Split
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import ScenarioError, dump, load
 from tests.unit.sim.watched import A, B
@@ -76,8 +77,8 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
         ),
         (first_step(do="upgrade", source=None, target=None, host=0, release="x"), r"field 'steps\[0\].release'"),
         (file_with(walls=[[0]]), r"field 'walls\[0\]': expected 2 items, found 1"),
-        (file_with(walls=[[0, 9]]), r"field 'walls\[0\]': expected a host from 0 to 1, found 9"),
-        (file_with(core=[2]), r"field 'core\[0\]': expected a host from 0 to 1, found 2"),
+        (file_with(walls=[[0, 9]]), r"field 'walls\[0\]': expected a host from 0 to 1 .*, found 9"),
+        (file_with(core=[2]), r"field 'core\[0\]': expected a host from 0 to 1 .*, found 2"),
         (file_with(allow=["magic"]), "field 'allow': expected some of"),
         (file_with(hosts=[{"nickname": "a", "ring": "votes"}]), r"field 'hosts\[0\].ring': expected one of consensus"),
         (
@@ -86,16 +87,16 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
         ),
         (first_step(do="relaunch", host=0, universe="10.9.0.1/24", source=None, target=None), r"steps\[0\].universe'"),
         (expecting(part="mood"), r"field 'expect\[0\].part': expected one of alarms, .*found 'mood'"),
-        (expecting(hosts=[2]), r"field 'expect\[0\].hosts\[0\]': expected a host from 0 to 1, found 2"),
+        (expecting(hosts=[2]), r"field 'expect\[0\].hosts\[0\]': expected a host from 0 to 1 .*, found 2"),
         (
             expecting({"at_ms": 9, "part": "state", "hosts": [], "shows": ""}),
             r"expect\[1\].at_ms': 9 is earlier than the previous time, 10",
         ),
-        (first_step(do="fly"), r"field 'steps\[0\].do': expected one of add-name, allocate-in-subnet"),
+        (first_step(do="fly"), r"field 'steps\[0\].do': expected one of add-name, allocate-addresses"),
         (first_step(at_ms=-1), r"field 'steps\[0\].at_ms': expected a non-negative integer, found -1"),
         (first_step(target=None), r"field 'steps\[0\].target': missing"),
-        (first_step(target=2), r"field 'steps\[0\].target': expected a host from 0 to 1, found 2"),
-        (first_step(target="b"), r"field 'steps\[0\].target': expected an integer, found \"b\""),
+        (first_step(target=2), r"field 'steps\[0\].target': expected a host from 0 to 1 .*, found 2"),
+        (first_step(target="z"), r"field 'steps\[0\].target': expected a host .* or a nickname .*, found 'z'"),
         (
             file_with(steps=[{"at_ms": 9, "do": "heal"}, {"at_ms": 8, "do": "heal"}]),
             r"steps\[1\].at_ms': 8 is earlier than the previous time, 9",
@@ -105,3 +106,45 @@ def expecting(*more: dict[str, Any], **changes: Any) -> str:
 def test_invalid_scenario_is_rejected_with_the_field_and_reason(text: str, message: str) -> None:
     with pytest.raises(ScenarioError, match=message):
         load(text)
+
+
+RELEASED_NAMES = [
+    "answer-yesterday",
+    "claim-again",
+    "clear-away",
+    "clog",
+    "disturb",
+    "doom",
+    "empty-disk",
+    "end-container",
+    "end-sleeve",
+    "expel",
+    "forget-idle",
+    "give-back",
+    "intrude",
+    "kernel-trouble",
+    "leave-behind",
+    "lie-about-sync",
+    "lose",
+    "lose-object",
+    "mute-kernel",
+    "restart-names",
+    "sever",
+    "sicken",
+    "squat",
+    "take",
+    "unmute-kernel",
+    "unplug",
+]
+"""The names that version 0.10.0 wrote for the steps that have another one today."""
+
+
+@pytest.mark.parametrize("name", RELEASED_NAMES)
+def test_former_name_of_a_step_is_read_and_the_current_one_is_written(name: str) -> None:
+    kind = ACTIONS[name]
+    samples = {int: 0, bool: True, str: "word"}
+    values = {key: samples.get(getattr(hint, "__supertype__", hint), []) for key, hint in field_types(kind).items()}
+    scenario = load(file_with(steps=[{"at_ms": 0, "do": name, **values}]))
+    assert f'"do": "{step_name(kind)}"' in dump(scenario)
+    assert step_name(kind) != name
+    assert load(dump(scenario)) == scenario

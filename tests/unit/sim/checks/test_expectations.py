@@ -22,6 +22,8 @@ SCENARIO = Scenario(
         ("ready", ("idle", "ready"), True),
         ("ready", ("not ready",), False),
         ("… removed …", ("h1 removed h2 on Monday",), True),
+        ("... removed ...", ("h1 removed h2 on Monday",), True),
+        ("web.weave.local....", ("web.weave.local. 10.32.0.1",), True),
         ("h1…h2…", ("h2 after h1",), False),
         ("a.c", ("abc",), False),
         ("first…last", ("first\nlast",), True),

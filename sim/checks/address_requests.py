@@ -1,0 +1,157 @@
+"""Checks the simulator's invariant I31: a request for an address is answered if a reachable host may safely grant one.
+
+A host may grant an address if it owns a free one in the same ring, and `availability` does not exempt it. So a request
+may wait while the range is full or its owners are unreachable, and while its host waits for a quorum, is recovering, is
+removing a peer, or is ephemeral and cut off. That follows from the world and the disks, never from the agent's reason.
+
+The same rules decide which requests may still wait once faults have ended (I8).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from core.facts.index import FactIndex
+from core.facts.keys import takeover_key
+from core.facts.types import TakeoverRecord
+from core.ipam.address_range import hosts_of
+from core.replica import Replica
+from core.types import address_of, cidr_of
+from sim.checks.availability import AvailabilityChecks
+from sim.checks.rings import RingChecks, ring_of
+from sim.checks.working_paths import SETTLED_US, WorkingPaths
+from sim.expected.state import Pending, Violation
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+LIMIT_US = 30_000_000
+"""A host asks the owners in turn, and each that has just failed costs a timeout."""
+ALLOCATIONS = ("take", "attach", "expose")
+"""The kinds of request for any free address."""
+CLAIMS = ("claim", "claim-address")
+MANUAL = ("attach-given", "move-in", "expose")
+"""The kinds of request that may name an address that another container has."""
+
+
+class AddressRequestChecks:
+    """Decides which requests for addresses may wait."""
+
+    def __init__(
+        self,
+        simulation: Simulation,
+        facts: FactIndex,
+        *,
+        rings: RingChecks,
+        availability: AvailabilityChecks,
+        paths: WorkingPaths,
+    ) -> None:
+        """`facts` are those of the global observer."""
+        self._simulation = simulation
+        self._world = simulation.world
+        self._facts = facts
+        self._rings = rings
+        self._availability = availability
+        self._paths = paths
+        self._due_us: dict[tuple[int, Pending], int] = {}
+
+    def snapshot(self) -> None:
+        """Check I31. Raises: Violation."""
+        before, self._due_us, now_us = self._due_us, {}, self._world.now_us
+        everywhere = self._simulation.expected.pending
+        for host in self._simulation.up():
+            requests = [pending for pending in everywhere[host.index].values() if pending.kind in ALLOCATIONS]
+            if not requests or now_us - self._paths.frozen_us < SETTLED_US or not self._may_allocate(host):
+                continue
+            reached = [other for other in self._simulation.up() if other is host or self._paths.is_settled(host, other)]
+            donors = [other for other in reached if self._may_allocate(other)]
+            # Requests compete, so a donor counts only if it has enough for all.
+            grantable = {
+                subnet: self._can_be_granted(host, subnet, donors, sum(map(len, everywhere)))
+                for subnet in dict.fromkeys(pending.subnet for pending in requests)
+            }
+            for pending in (pending for pending in requests if grantable[pending.subnet]):
+                due_us = self._due_us[host.index, pending] = before.get((host.index, pending), now_us + LIMIT_US)
+                if now_us >= due_us:
+                    raise Violation(
+                        f"I31: {host.name} reaches a host with free addresses, but has not answered for "
+                        f"{LIMIT_US // 1_000_000} s: {waiting_text(self._simulation, host, pending)}"
+                    )
+
+    def unanswered(self, host: Host) -> Iterator[str]:
+        """Yield the requests of a host that have no reason to wait after faults have ended."""
+        for request, pending in self._simulation.expected.pending[host.index].items():
+            if not self._may_wait_forever(host, pending):
+                text = waiting_text(self._simulation, host, pending)
+                yield f"{host.name} has not answered request {request}: {text}"
+
+    def has_unanswered(self, host: Host) -> bool:
+        """Return whether `unanswered` would yield anything, without describing it."""
+        requests = self._simulation.expected.pending[host.index].values()
+        return not all(self._may_wait_forever(host, pending) for pending in requests)
+
+    def _may_wait_forever(self, host: Host, pending: Pending) -> bool:
+        scenario = self._simulation.scenario
+        members = [self._world.hosts[index] for index in scenario.members()]
+        if pending.kind in MANUAL and pending.subnet and self._is_taken(host, pending):
+            return True
+        if pending.kind not in (*ALLOCATIONS, *CLAIMS):
+            return False
+        if ring_of(host) is None:
+            return "two-rings" in scenario.allow or not self._can_form_ring(members)
+        if len(members) < len(self._world.hosts) or "two-rings" in scenario.allow:
+            if self._is_removing(host):
+                return True
+            if pending.address:
+                view = self._rings.of(host)
+                owner = None if view is None else view.owner_at(address_of(pending.address))
+                return not any(other.config.peer == owner and _share_a_ring(host, other) for other in members)
+        donors = [other for other in members if other.replica is not None and not self._is_removing(other)]
+        return pending.kind in ALLOCATIONS and not self._can_be_granted(host, pending.subnet, donors, 1)
+
+    def _can_form_ring(self, members: list[Host]) -> bool:
+        """Return whether some of the hosts that must converge have a ring, or are enough to create one."""
+        modes = [host.config.seed.mode for host in members if host.config.universe is not None]
+        has_quorum = modes.count("consensus") > len(self._world.hosts) // 2
+        return has_quorum or "seed" in modes or any(ring_of(host) is not None for host in members)
+
+    def _is_taken(self, host: Host, pending: Pending) -> bool:
+        """Return whether another interface has the address that a request names."""
+        ip = pending.subnet.partition("/")[0]
+        holders = ((other, item) for other in self._world.hosts for item in other.kernel.using(ip))
+        return any(other is not host or getattr(item, "container", "") != pending.user for other, item in holders)
+
+    def _may_allocate(self, host: Host) -> bool:
+        return self._availability.may_allocate(host) and not self._is_removing(host)
+
+    def _is_removing(self, host: Host) -> bool:
+        return self._facts.get(host.config.peer, takeover_key(), TakeoverRecord) is not None
+
+    def _can_be_granted(self, host: Host, subnet: str, donors: list[Host], count: int) -> bool:
+        """Return whether a donor has `count` free addresses in a subnet, or in each default subnet if it is empty."""
+        universe = host.config.universe
+        if universe is None:
+            return False
+        spans = [universe.clip(cidr_of(subnet).subnet)] if subnet else [hosts_of(part) for part in universe.parts]
+        donors = [donor for donor in donors if _share_a_ring(host, donor)]
+        return all(
+            span is None or any(self._availability.free_count(donor, span, host) >= count for donor in donors)
+            for span in spans
+        )
+
+
+def waiting_text(simulation: Simulation, host: Host, pending: Pending) -> str:
+    """Describe a pending request, with the reason that its agent gives."""
+    text = f"{pending.kind} {pending.user}".rstrip() + f" from {pending.asked_us // 1000 / 1000} s"
+    if not isinstance(host.replica, Replica):
+        return text
+    status = host.replica.describe(host.clock.at(simulation.world.now_us))
+    user = simulation.expected.users[host.index].get(pending.user)
+    names = (pending.user,) if user is None else (user.name, user.interface_owner)
+    reasons = [wait.why for wait in (status.ipam.pending if status.ipam else ()) if wait.ident in names]
+    reasons += [item.waits_for for item in status.attachments if item.container in names]
+    return f"{text}: {next(filter(None, reasons), 'the agent gives no reason')}"
+
+
+def _share_a_ring(one: Host, other: Host) -> bool:
+    ours, theirs = ring_of(one), ring_of(other)
+    return ours is not None and theirs is not None and ours.ring_id == theirs.ring_id

@@ -1,0 +1,101 @@
+"""Ends a run of `swarm` with a long partition, in which the hosts on both sides must keep working.
+
+Random faults rarely last long enough for hosts to notice that they are in a minority, or for the invariants I30 and I31
+to apply. So all generators stop here, each host gets a container, and one host is cut off. Once the others have given
+up on it, containers start on both sides, and a host asks for an address that a reachable peer owns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import permutations
+
+from core.kernel.objects import FASTDP
+from core.replica import Replica
+from core.types import Address, Subnet
+from sim.action import Action, HostIndex
+from sim.faults import containers, docker_plugin
+from sim.faults.firewalls import Block
+from sim.faults.generator import GeneratorContext
+from sim.faults.links import Cut, Heal, Split
+from sim.faults.machines import Start
+from sim.faults.subnets import AllocateInSubnet
+from sim.world.host import Host
+
+CUT_MS = (3_000, 5_000)
+"""Time for the hosts to reconnect, and for their containers to start."""
+NOTICED_MS = (41_000, 42_000)
+"""A silent connection is closed after at most 40 s."""
+ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY = 0.3, 0.3
+RESTARTS_MAX = 3
+SUBNET_BITS = 4
+"""The size of the subnet in which a host needs a peer's address."""
+
+
+def outage(context: GeneratorContext) -> Iterator[Action]:
+    """Cancel all further choices, repair the paths, start the hosts that must converge, and schedule the partition."""
+    simulation = context.simulation
+    context.schedule.clear()
+    context.later(CUT_MS, partial(_partition, context))
+    yield Heal()
+    yield from map(Start, simulation.scenario.members())
+    for host in simulation.up():
+        if not simulation.idle_users(host, is_attached=True):
+            yield from containers.attached(context, host)
+
+
+def _partition(context: GeneratorContext) -> Iterator[Action]:
+    """Cut one host off, if possible without separating the others. At times, VXLAN fails among those too."""
+    network, entropy, up = context.simulation.world.network, context.entropy, context.simulation.up()
+    if len(up) < 2:
+        return
+    leaves = [
+        host
+        for host in up
+        if any(
+            context.simulation.dials(one, other) and not network.is_permanently_blocked(one.index, other.index)
+            for one, other in permutations((other for other in up if other is not host), 2)
+        )
+    ]
+    victim = entropy.choice(leaves or up)
+    others = [HostIndex(host.index) for host in up if host is not victim]
+    context.later(NOTICED_MS, partial(_requests, context, victim))
+    if entropy.random() < ONE_WAY_PROBABILITY:
+        yield from (Cut(HostIndex(victim.index), other) for other in others)
+    else:
+        yield Split((HostIndex(victim.index),))
+    if entropy.random() < NO_VXLAN_PROBABILITY:
+        yield from (Block(one, other, FASTDP) for one, other in permutations(others, 2))
+
+
+def _requests(context: GeneratorContext, victim: Host) -> Iterator[Action]:
+    others = [host for host in context.simulation.up() if host is not victim]
+    for host in (victim, *others[:1]):
+        yield from containers.attached(context, host)
+        yield from _restart_in_reverse(context, host)
+    if len(others) > 1:
+        host, owner = context.entropy.sample(others, 2)
+        if (subnet := _subnet_of(owner)) is not None:
+            yield AllocateInSubnet(HostIndex(host.index), f"nested{context.next('nested')}", str(subnet))
+
+
+def _restart_in_reverse(context: GeneratorContext, host: Host) -> Iterator[Action]:
+    """Stop some of Docker's containers, and start them in reverse order, so that none keeps its address by chance."""
+    index, idents = HostIndex(host.index), list(docker_plugin.running(context.simulation, host))[:RESTARTS_MAX]
+    yield from (docker_plugin.StopPluginContainer(index, ident, is_kept=True) for ident in idents)
+    yield from (docker_plugin.RestartPluginContainer(index, ident) for ident in reversed(idents))
+
+
+def _subnet_of(owner: Host) -> Subnet | None:
+    """Return a small subnet in the middle of the largest range that a host owns."""
+    ring = owner.replica.allocator.ring if isinstance(owner.replica, Replica) else None
+    runs = [] if ring is None else [run for run in ring.view().runs if run.owner == owner.config.peer]
+    if ring is None or not runs:
+        return None
+    run = max(runs, key=lambda run: run.hi - run.lo)
+    middle = Address((run.lo + run.hi) // 2 >> SUBNET_BITS << SUBNET_BITS)
+    part = next((part for part in ring.universe.parts if middle in part), None)
+    if part is None or part.size <= 1 << SUBNET_BITS:
+        return None
+    return Subnet(middle, part.prefix + part.size.bit_length() - 1 - SUBNET_BITS)

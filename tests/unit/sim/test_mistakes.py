@@ -1,0 +1,64 @@
+"""Tests that a mistake in a scenario raises an error that names its place and the valid values."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from sim import Expectation, HostSpec, Scenario, ScenarioError, Step, dump, load, play, show
+from sim.actions import Attach, Block, Cut, Detach, Heal, Reinstall, Split
+
+WEB = Step(100, Attach("ann", "web"))
+SCENARIO = Scenario("1", (HostSpec("ann"), HostSpec("bob", ("ann",))), "10.32.0.0/24", "seed", 1_000, (WEB,))
+HOSTS = r"expected a host from 0 to 1 or a nickname \(ann, bob\)"
+
+
+@pytest.mark.parametrize(
+    ("step", "message"),
+    [
+        (Step(200, Cut(0, 7)), rf"\.target': {HOSTS}, found 7"),
+        (Step(200, Split(("eve",))), rf"\.side\[0\]': {HOSTS}, found 'eve'"),
+        (Step(200, Attach(-1, "db")), rf"\.host': {HOSTS}, found -1"),
+        (Step(200, Split("bob")), r"\.side': expected a list"),
+        (Step(200, Split(("ann", "bob"))), "expected some but not all of ann, bob"),
+        (Step(200, Cut("ann", 0)), "expected a host other than the source"),
+        (Step(200, Block(0, 1, "vxlan")), "expected one of fastdp, sleeve, stream, found 'vxlan'"),
+        (Step(200, Detach("ann", "wbe")), r"earlier step on that host \(web\), found 'wbe'"),
+        (Step(200, Detach("bob", "web")), r"earlier step on that host \(there is none\)"),
+        (Step(200, Attach("bob", "db", "10.2.0.300/24")), r"\.address' \(Attach\)"),
+        (Step(200, Reinstall("bob")), "add 'two-rings'"),
+        (Step(200, Heal), "expected a step such as"),
+        (Step(0.5, Heal()), "expected an integer"),
+        (Step(1_000, Heal()), "expected a time before until_ms"),
+    ],
+)
+def test_mistake_in_a_step_names_the_step_and_the_valid_values(step: Step, message: str) -> None:
+    for run in (play, show):
+        with pytest.raises(ScenarioError, match=rf"^field 'steps\[1\].*{message}"):
+            run(replace(SCENARIO, steps=(WEB, step)))
+
+
+@pytest.mark.parametrize(
+    ("expectation", "message"),
+    [
+        (Expectation(500, ("ann",), "dns", "web..."), "expected one of alarms, "),
+        (Expectation(500, (), "names", "web..."), "expected at least one host"),
+        (Expectation(500, ("ann",), "reaches", "web -> bd", never=True), "containers web, found 'bd'"),
+        (Expectation(500, ("bob",), "reaches", "web -> ...", never=True), "there is none, found 'web'"),
+        (Expectation(500, ("ann",), "reaches", "web", never=True), "expected 'CONTAINER -> CONTAINER'"),
+    ],
+)
+def test_expectation_that_cannot_fail_is_a_mistake(expectation: Expectation, message: str) -> None:
+    with pytest.raises(ScenarioError, match=rf"^field 'expect\[0\].*{message}"):
+        play(replace(SCENARIO, expect=(expectation,)))
+
+
+def test_nicknames_stand_for_indices_in_scripts_and_files() -> None:
+    by_index = replace(SCENARIO, hosts=(HostSpec("ann"), HostSpec("bob", (0,))), steps=(Step(100, Attach(0, "web")),))
+    assert play(SCENARIO).scenario == load(dump(SCENARIO)) == by_index
+
+
+def test_file_may_have_steps_that_never_apply() -> None:
+    report = play(load(dump(replace(SCENARIO, steps=(Step(100, Detach(0, "web")),)))))
+    assert (report.violation, len(report.skipped)) == ("", 1)
