@@ -170,10 +170,15 @@ class Simulation:
         """Return whether a host has another's address from its launch or from Kubernetes, and can dial it there."""
         specs = self.scenario.hosts
         is_listed = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
-        is_known = is_listed or address_of(other.index) in host.config.targets
+        is_known = (is_listed and self._are_all_nodes_listed()) or address_of(other.index) in host.config.targets
         network = self.world.network
         is_reached = network.lans.reached(host.index, other.index) == other.index
         return is_known and is_reached and network.nat(other.index, host.index) is None
+
+    def _are_all_nodes_listed(self) -> bool:
+        server = self.api_server
+        is_current = server is not None and not (server.is_away or server.slow_us or server.behind)
+        return is_current and "delete-node" not in self.done
 
     def may_be_refused(self, host: Host) -> bool:
         """Return whether the network may rightly refuse a host, because it is locked or full, or belongs to others."""

@@ -23,8 +23,8 @@ HOSTS_MAX = 16
 """With more running hosts, tracking all pairs would take most of a run's time."""
 FIRST_DIALS_US = 20_000_000
 """For this long after its start, an agent dials a target that has never answered without a long backoff."""
-DAMAGE = (actions.DeleteKernelObject, actions.UnplugVeth, actions.KillSleeve, actions.LeaveStaleObjects)
-"""After each of these, an agent first has to repair its host."""
+KERNEL_DAMAGE = (actions.DeleteKernelObject, actions.UnplugVeth, actions.LeaveStaleObjects)
+"""An agent may get no notification of these."""
 RESYNC_US = 80_000_000
 """Time for a periodic resync to find a change of the kernel without a notification, plus one retry."""
 
@@ -48,7 +48,8 @@ class WorkingPaths:
         self._links: dict[Pair, _Link] = {}
         self._met: OrderedSet[tuple[object, object]] = OrderedSet()
         """The disks of the hosts that have been connected directly."""
-        self._impaired_until_us: dict[int, int] = {}
+        self._impaired_us: dict[int, int] = {}
+        """When each host's kernel last rejected changes."""
         self.since_us: dict[Pair, int] = {}
         """For each ordered pair of connected hosts, since when the same links have connected them."""
         self.changed_us = 0
@@ -85,13 +86,16 @@ class WorkingPaths:
     def _is_working(self, host: Host) -> bool:
         simulation, now_us = self._simulation, self._world.now_us
         if host.netlink.has_faults or host.kernel.foreign:
-            self._impaired_until_us[host.index] = now_us + RESYNC_US - SETTLED_US
+            self._impaired_us[host.index] = now_us
+        damage = (simulation.applied_us.get((kind, host.index)) for kind in KERNEL_DAMAGE)
+        kernel_faults_us = [at_us for at_us in (*damage, self._impaired_us.get(host.index)) if at_us is not None]
         return not (
             host.is_paused
             or host.is_copy
             or host.disk.is_full
             or host.disk.is_read_only
-            or now_us <= self._impaired_until_us.get(host.index, -1)
+            or host.disk.slow_us
+            or any(now_us - at_us <= RESYNC_US - SETTLED_US for at_us in kernel_faults_us)
             or simulation.may_be_refused(host)
         )
 
@@ -105,8 +109,10 @@ class WorkingPaths:
             return None
         if not any(key in other.keys for key in one.keys) or any(ends in simulation.forgotten for ends in directions):
             return None
-        damage = [simulation.applied_us.get((kind, host.index)) for kind in DAMAGE for host in (one, other)]
-        return one.life, other.life, transports, damage
+        if _has_dead_connection(one, other) or _has_dead_connection(other, one):
+            return None
+        sleeves = [simulation.applied_us.get((actions.KillSleeve, host.index)) for host in (one, other)]
+        return one.life, other.life, transports, sleeves
 
     def _may_connect(self, one: Host, other: Host, link: _Link) -> bool:
         """Return whether two hosts are connected, or one knows where to dial the other without a long backoff."""
@@ -127,6 +133,15 @@ def are_connected(one: Host, other: Host) -> bool:
     """Return whether two hosts have a TCP connection that is open at both ends."""
     far_ends = (connection.beyond(end) for connection, end in one.links.values())
     return any(end.host == other.index and end.is_open for end in far_ends)
+
+
+def _has_dead_connection(host: Host, other: Host) -> bool:
+    """Return whether a connection has died in a NAT or during a suspend, which only a timeout can reveal."""
+    return any(
+        not end.is_open or connection.has_lost_mapping
+        for connection, end in host.links.values()
+        if connection.beyond(end).host == other.index
+    )
 
 
 def _paths(links: dict[Pair, _Link]) -> dict[Pair, int]:

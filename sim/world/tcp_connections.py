@@ -97,6 +97,11 @@ class Connection:
     is_forgotten: bool = False
     """Whether the NAT has lost its mapping."""
 
+    @property
+    def has_lost_mapping(self) -> bool:
+        """Whether its NAT has restarted, or was found to have expired the mapping."""
+        return self.is_forgotten or (self.nat is not None and self.nat.restarted_us >= self.made_us)
+
     def beyond(self, end: End) -> End:
         """Return the other end. Both ends are on one host if it has dialled itself."""
         return self.ends[1] if end is self.ends[0] else self.ends[0]
@@ -344,7 +349,7 @@ class Network:
 
     def _is_forgotten(self, connection: Connection, nat: Nat) -> bool:
         is_idle = nat.expiry_us > 0 and self._clock() - connection.used_us > nat.expiry_us
-        if is_idle or nat.restarted_us >= connection.made_us:
+        if is_idle or connection.has_lost_mapping:
             connection.is_forgotten = True
         return connection.is_forgotten
 

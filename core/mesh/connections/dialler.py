@@ -596,10 +596,9 @@ class Dialler(Component):
     def _prospect(self, entry: DialTarget) -> Prospect:
         if entry.has_answered:
             return Prospect.ANSWERED
-        reached = self._context.network.reached
-        is_missing = (
-            len(reached) < len(self._context.facts.peers()) if entry.peer is None else entry.peer not in reached
-        )
+        # A failed path shows in the routes half a minute before its control connection times out.
+        routed, others = self._context.network.next_hops, len(self._context.facts.peers()) - 1
+        is_missing = len(routed) < others if entry.peer is None else entry.peer not in routed
         return Prospect.MISSING_PEER if is_missing else Prospect.UNLIKELY
 
     def _wait_max_ms(self, prospect: Prospect) -> int:

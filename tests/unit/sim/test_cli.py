@@ -135,7 +135,7 @@ def test_replay_with_trace_prints_one_line_per_event(directory: Path, capsys: py
     events = capsys.readouterr().out.split(" events")[0].split()[-1]
     assert cli.main(["replay", "q.json", "--trace"]) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert len([line for line in lines if line.startswith("   ")]) == int(events)
+    assert len([line for line in lines if re.match(r" +\d+\.\d{3} ", line)]) == int(events)
 
 
 def test_failing_scenario_is_reported_by_replay_and_reduced_by_shrink(

@@ -136,6 +136,7 @@ def test_kernel_that_never_reaches_the_desired_state_violates_i8(
     line: SimulatedNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("core.kernel.reconciler.SWEEP_MS", 10**9)
+    monkeypatch.setattr(line.run.checks, "probe", lambda: None)  # I30 would notice first
     for host in line.world.hosts:
         host.replica.reconciler._is_busy = True  # type: ignore[union-attr]  # as if a kernel response was lost
     line.perform(DeleteKernelObject(B, f"hop {number(line, A)}"))

@@ -44,5 +44,5 @@ def test_long_violation_text_is_truncated_and_unknown_text_is_kept() -> None:
 def test_passing_run_reports_its_convergence_time() -> None:
     verdict = result_text_of(partition_log())
     assert verdict.is_kept
-    assert verdict.headline == f"All invariants hold; converged in {partition_log().report.converged_ms / 1000:.1f} s"
+    assert verdict.headline == f"All invariants hold; converged in {partition_log().report.recovery_ms / 1000:.1f} s"
     assert verdict.sentence == ""

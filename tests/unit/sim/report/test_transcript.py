@@ -72,7 +72,7 @@ def test_events_are_aligned_with_the_column_of_their_host() -> None:
 
 def test_heading_reports_convergence_or_the_violated_invariant() -> None:
     log = partition_log()
-    assert heading(log)[-1] == f"All invariants hold; converged in {log.report.converged_ms / 1000:.1f} s."
+    assert heading(log)[-1] == f"All invariants hold; converged in {log.report.recovery_ms / 1000:.1f} s."
     broken = replace(log, report=replace(log.report, violation="I2: 10.32.0.1 is on two interfaces"))
     lines = heading(broken)
     assert any(line.endswith("s: 10.32.0.1 is on two interfaces") for line in lines)
