@@ -7,7 +7,7 @@ one that can never apply, such as the detach of a mistyped container. `sim.run.p
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import fields
 
 from core.types import address_of, cidr_of
@@ -23,7 +23,7 @@ CREATORS = (
     *(actions.AllocateAddresses, actions.AllocateInSubnet, actions.ClaimAddress),
 )
 """The steps that introduce the name of a container or of another holder of addresses."""
-PARSERS = {
+PARSERS: dict[tuple[type[Action], str], Callable[[str], object]] = {
     (actions.Attach, "address"): cidr_of,
     (actions.Move, "address"): cidr_of,
     (actions.Expose, "address"): cidr_of,

@@ -181,11 +181,11 @@ class Simulation:
         return is_current and "delete-node" not in self.done
 
     def may_be_refused(self, host: Host) -> bool:
-        """Return whether the network may rightly refuse a host, because it is locked or full, or belongs to others."""
+        """Return whether the network may rightly refuse a host, because it is locked or full."""
         scenario = self.scenario
         is_guest = host.index not in scenario.members()
-        is_full = scenario.is_ageing or scenario.hosts_max < len(scenario.hosts)
-        return is_guest and (scenario.host_keys or is_full)
+        is_too_small = host.config.hosts_max < len(scenario.hosts)
+        return is_too_small or (is_guest and (scenario.host_keys or scenario.is_ageing))
 
     def idle_users(self, host: Host, *, is_attached: bool) -> list[User]:
         """Return the users on a host that have addresses and no pending request, except the host and the plugin."""

@@ -8,7 +8,8 @@ Hosts must also have routes to each other, which is all that can be seen of host
 
 - not for longer than `FAILOVER_US` after the last change in the world;
 - not for `SETTLED_US`, however often something changes;
-- not twice in a row once nothing has changed for `SETTLED_US`, so a network that has converged stays so.
+- once nothing has changed for `SETTLED_US`, not twice in a row, and no route twice at all. So a network that has
+  converged stays so.
 """
 
 from __future__ import annotations
@@ -65,6 +66,8 @@ class ConnectivityChecks:
         self._probers: dict[int, _Prober] = {}
         self._failing_us: dict[tuple[Pair, str], int] = {}
         """Since when each kind of probe has failed without interruption."""
+        self._unrouted_us: dict[Pair, int] = {}
+        """When each pair last had no route."""
         self._disturbed_us = 0
         self.partition_probes = 0
         """How often two containers had to reach each other while a running host was cut off from them."""
@@ -88,17 +91,20 @@ class ConnectivityChecks:
                     f"I30: {one.name} has had a working path to {other.name} for {age_s} s, but {loss.what} has "
                     f"failed for {failing_s} s: {loss.detail}"
                 )
+            if loss.what == "routing":
+                self._unrouted_us[pair] = now_us
 
     def _is_overdue(self, one: Host, other: Host, loss: _Loss, failing_us: int) -> bool:
-        now_us, paths = self._world.now_us, self._paths
-        since_us = max(paths.since_us[one.index, other.index], loss.since_us)
+        now_us, paths, pair = self._world.now_us, self._paths, (one.index, other.index)
+        since_us = max(paths.since_us[pair], loss.since_us)
         if not are_connected(one, other):
             since_us = max(since_us, paths.frozen_us)
         if now_us - since_us < SETTLED_US:
             return False
         changed_us = max(paths.changed_us, self._disturbed_us)
         if now_us - changed_us >= SETTLED_US:
-            return now_us > failing_us
+            is_repeated = loss.what == "routing" and self._unrouted_us.get(pair, -1) >= changed_us + SETTLED_US
+            return now_us > failing_us or is_repeated
         return now_us - max(failing_us, changed_us) >= FAILOVER_US or now_us - failing_us >= SETTLED_US
 
     def _prober(self, host: Host) -> _Prober | None:
