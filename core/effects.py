@@ -160,6 +160,8 @@ class CheckEndpoints:
     """Each once, ascending."""
     ports: tuple[tuple[str, int], ...]
     """The protocols and ports on which services need to listen. The report lists those that other processes use."""
+    subnets: tuple[str, ...] = ()
+    """The subnets of named networks in which the host needs an address. The report lists the overlapping routes."""
 
 
 @dataclass(frozen=True, slots=True)

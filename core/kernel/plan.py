@@ -40,6 +40,7 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.policy_objects import EgressFirewall, PolicyPort
+from core.types import cidr_of
 
 Key = tuple[str, ...]
 Objects = dict[Key, KernelObject]
@@ -65,6 +66,9 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
     missing = (item for key, item in want.items() if kept.get(key) != item or _may_be_lost(item, want, kept))
     for item in sorted(missing, key=lambda item: (not _precedes_repair(item, kept), creation_order(item))):
         ops.append(Op(Verb.CHANGE if item.key in kept else Verb.CREATE, item))
+    if any(isinstance(item, BridgeAddress) and _is_guarded(item, have) for item in removals):
+        # Without the address, a port that still forwards to its subnet would send connections along another route.
+        ops.sort(key=lambda op: not isinstance(op.object, Services))
     return tuple(ops)
 
 
@@ -162,6 +166,12 @@ def _removals(want: Objects, have: Objects, may_remove: bool) -> Objects:
             if item.key in to_remove:
                 to_remove.update((other.key, other) for other in removed_together_with(item, members))
     return to_remove
+
+
+def _is_guarded(address: BridgeAddress, have: Objects) -> bool:
+    """Return whether an address of the host is in a named network that it has joined."""
+    subnet = str(cidr_of(address.cidr).subnet)
+    return any(isinstance(item, NatRules) and subnet in item.guarded for item in have.values())
 
 
 def _may_be_lost(item: KernelObject, want: Objects, kept: Objects) -> bool:

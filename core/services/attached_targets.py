@@ -7,17 +7,18 @@ from __future__ import annotations
 
 from functools import cached_property
 
-from core.containers.index import all_containers
+from core.containers.index import all_containers, by_holder
 from core.context import Context
 from core.defaults import IFNAME
 from core.dns.fqdn import key_of
-from core.dns.records import EXPORTED, is_in_network
+from core.dns.records import EXPORTED, is_in_network, zone_key
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
 from core.services.local_endpoints import name_key_of
-from core.services.target import target_of
+from core.services.projects import NO_PROJECT, project_of
+from core.services.target import key_on_network, target_of
 from core.types import Address, PeerName, address_text
 
 
@@ -39,6 +40,27 @@ class AttachedTargets:
                 peers.add_all(self._peers.get(target.host) or self._peers.get(name) or ())
         return self._labels.listed(sorted(peers)) if peers else ""
 
+    def peers_on_network(self, service: ServiceRecord) -> list[PeerName]:
+        """Return the hosts with a container that a target selects on the service's named network."""
+        peers: OrderedSet[PeerName] = OrderedSet()
+        for target in service.targets:
+            tied = project_of(service, target)
+            peers.add_all(peer for peer, project in self._holders(service.network, target) if tied in (None, project))
+        return sorted(peers)
+
+    def projects_of(self, service: ServiceRecord, target: str) -> list[str]:
+        """Return the Compose projects that have a target's name on the service's named network."""
+        return sorted(OrderedSet(project for _, project in self._holders(service.network, target) if project))
+
+    def network_advice(self, service: ServiceRecord) -> str:
+        """Return the advice for an export on `weave` whose target is only on a named network; otherwise empty."""
+        if self.hosts_of(service) or not (network := self.named_network_of(service)):
+            return ""
+        return (
+            f"it is on the Docker network {network}; run 'weave service rm {service.name}', and export it again with "
+            f"'--network {network}'"
+        )
+
     def named_network_of(self, service: ServiceRecord) -> str:
         """Return a named network of the container that a target names; empty if there is none."""
         facts, domain = self._context.facts, self._context.config.domain
@@ -50,6 +72,22 @@ class AttachedTargets:
         holders += ((peer, holder) for peer, record in by_id for holder in record.holders)
         attachments = (facts.get(peer, attachment_key(holder, IFNAME), AttachmentRecord) for peer, holder in holders)
         return next((item.network for item in attachments if item is not None and item.network), "")
+
+    def _holders(self, network: str, target: str) -> OrderedSet[tuple[PeerName, str]]:
+        """Return the host and the project of each container that has a target's name or address on a network."""
+        return self._on_networks.get(key_on_network(target_of(target).host, network), OrderedSet())
+
+    @cached_property
+    def _on_networks(self) -> dict[str, OrderedSet[tuple[PeerName, str]]]:
+        facts, holders = self._context.facts, dict[str, OrderedSet[tuple[PeerName, str]]]()
+        containers = by_holder(facts)
+        for peer, _, name in facts.all(NameRecord):
+            if is_in_network(name):
+                container, label = containers.get((peer, name.container)), name.name.rstrip(".").rpartition(".")[2]
+                holder = (peer, NO_PROJECT if container is None else container.project)
+                for key in (zone_key(name), key_on_network(address_text(Address(name.address)), label)):
+                    holders.setdefault(key, OrderedSet()).add(holder)
+        return holders
 
     @cached_property
     def _peers(self) -> dict[str, OrderedSet[PeerName]]:

@@ -1,6 +1,7 @@
 """Simulates the health checks that the agent runs on the endpoints (backends) of load-balanced ports.
 
-An endpoint is healthy if a container has its address, and the program in that container responds.
+An endpoint is healthy if a container has its address, and the program in that container responds. No route of a
+simulated host overlaps a named network.
 """
 
 from __future__ import annotations
@@ -9,13 +10,16 @@ from collections.abc import Callable
 
 from core.effects import CheckEndpoints
 from core.events import EndpointsChecked, Event
-from core.kernel.objects import ContainerAddress
+from core.kernel.nat_objects import Services
+from core.kernel.objects import ContainerAddress, KernelObject, LibnetworkVeth
 from core.services.health_checks import Check, CheckResult
 from sim.world.host import Host
 
 FIRST_US = (20_000, 700_000)
 """Delay until the first result."""
 EVERY_US = 1_000_000
+EXTERNAL_SERVER = "192.0.2.80"
+"""A server outside the overlay that every host reaches."""
 
 Schedule = Callable[[int, Callable[[], None]], None]
 
@@ -37,7 +41,9 @@ class EndpointChecks:
         self._schedule(host.entropy.randint(*FIRST_US), lambda: self._poll(host, life, wanted))
 
     def _poll(self, host: Host, life: int, wanted: CheckEndpoints) -> None:
-        if host.life != life or self._wanted[host.index] is not wanted or not (wanted.checks or wanted.ports):
+        if host.life != life or self._wanted[host.index] is not wanted:
+            return
+        if not (wanted.checks or wanted.ports or wanted.subnets):
             return
         known, is_first = self._known[host.index], not self._known[host.index]
         results = [_result(host, check) for check in wanted.checks]
@@ -45,10 +51,22 @@ class EndpointChecks:
         known.update((result.check, result) for result in results)
         self._schedule(EVERY_US, lambda: self._poll(host, life, wanted))
         if changed or (is_first and not wanted.checks):
-            self._deliver(host, EndpointsChecked(changed, ()))
+            routes = tuple((subnet, "") for subnet in wanted.subnets)
+            self._deliver(host, EndpointsChecked(changed, (), routes=routes))
 
 
 def _result(host: Host, check: Check) -> CheckResult:
-    users = [item.container for item in host.kernel.using(check.host) if isinstance(item, ContainerAddress)]
-    is_healthy = any(user not in host.sick for user in users)
+    is_healthy = check.host == EXTERNAL_SERVER or any(_responds(host, item, check) for item in host.kernel.observe())
     return CheckResult(check, (check.host,) if is_healthy else (), "" if is_healthy else "connection refused")
+
+
+def _responds(host: Host, item: KernelObject, check: Check) -> bool:
+    """Return whether a kernel object accepts the check: as a container's interface, or as the port of an import."""
+    match item:
+        case ContainerAddress():
+            return item.cidr.startswith(f"{check.host}/") and item.container not in host.sick
+        case LibnetworkVeth():
+            return any(cidr.startswith(f"{check.host}/") for cidr in item.addresses) and item.container not in host.sick
+        case Services():
+            return any((listener.address, listener.port) == (check.host, check.port) for listener in item.listeners)
+    return False

@@ -37,6 +37,7 @@ from core.facts.types import (
     InterfaceRecord,
     InventoryRecord,
     InvitationRecord,
+    JoinedRecord,
     KeptRecord,
     LinkRecord,
     MigrationRecord,
@@ -100,6 +101,13 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.turn_key(WEB), TurnRecord(1, "att/c7/ethwe")),
         (keys.unmasked_key(RANGE), UnmaskedRecord(RANGE, 1)),
         (keys.closed_key(RANGE), ClosedRecord(RANGE, 1)),
+        (keys.joined_key("shop_default"), JoinedRecord("shop_default", "10.61.220.16/22", True, "")),
+        (
+            keys.service_key("game"),
+            ServiceRecord(
+                "game", 1, "export", "udp", 82, (), ("web:80",), (), "none", 1, "shop_default", ("web:80 shop",)
+            ),
+        ),
         ("target/10.0.0.9", TargetRecord("10.0.0.9")),
         (keys.target_list_key(0), TargetList(zlib.compress(b"10.0.0.10\n"))),
         (keys.forgotten_key(HIGH), ForgottenRecord("10.0.0.9")),

@@ -2,7 +2,7 @@
 
 An endpoint is a backend of a load-balanced port (`weave service`). The agent's state machine (`core/replica.py`)
 requests the checks with `CheckEndpoints`. Changes are reported back as `EndpointsChecked`, together with the ports that
-local programs listen on.
+local programs listen on, and the routes that overlap the named networks of services.
 
 A single failure may be transient, so a failed check is retried quickly and an endpoint is marked down only after two
 consecutive failures, which takes at most 2.8 s. It is marked up again after two consecutive successes, a second apart.
@@ -25,7 +25,7 @@ from typing import Any, TypeVar
 from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run_check_program
 from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
-from adapters.shared.host_network import listening_on
+from adapters.shared.host_network import listening_on, overlap
 from adapters.shared.jobs import keep_running, report_failure
 from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
@@ -56,6 +56,8 @@ class Pace:
     """The connect timeout of a TCP check."""
     free_s: float = 30.0
     """How long a port stays reserved after a program stops listening, since the program may only be restarting."""
+    routes_s: float = 10.0
+    """Time between two comparisons of subnets with the host's routes."""
 
 
 @dataclass(slots=True)
@@ -97,7 +99,9 @@ class Checker(AgentPart):
         pace: Pace | None = None,
         programs: Path = CHECKS_DIRECTORY,
         resolve: Callable[[str], Resolved] = resolve,
+        overlap: Callable[[str], str] = overlap,
     ) -> None:
+        self._overlap = overlap
         self._report = report
         self._pace = pace or Pace()
         self._programs = programs
@@ -112,6 +116,11 @@ class Checker(AgentPart):
         self._ports_in_use: tuple[tuple[str, int], ...] | None = None
         self._on_loopback: tuple[tuple[str, int], ...] = ()
         self._last_listening_s: dict[tuple[str, int], float] = {}
+        self._subnets: tuple[str, ...] = ()
+        self._routes: tuple[tuple[str, str], ...] = ()
+        self._routes_s = 0.0
+        """When the routes are read next."""
+        self._have_routes_changed = False
         self._threads = 0
         self._steps: asyncio.Task[None] | None = None
 
@@ -130,6 +139,8 @@ class Checker(AgentPart):
         self._due = [(endpoint.due_s, check) for check, endpoint in self._endpoints.items()]
         heapq.heapify(self._due)
         self._ports, self._ports_s, self._ports_in_use = effect.ports, now_s, None
+        if effect.subnets != self._subnets:
+            self._subnets, self._routes, self._routes_s = effect.subnets, (), now_s
         if self._steps is not None:
             self._steps.cancel()
         self._steps = asyncio.create_task(keep_running("checking the services' ports", self._run_steps))
@@ -142,7 +153,7 @@ class Checker(AgentPart):
 
     async def _run_steps(self) -> None:
         self._run_step()
-        while self._endpoints or self._ports:
+        while self._endpoints or self._ports or self._subnets:
             await asyncio.sleep(STEP_S)
             self._run_step()
 
@@ -160,7 +171,24 @@ class Checker(AgentPart):
                 except Exception as error:
                     # The other endpoints are still checked.
                     report_failure("a health check", error, self._pace.interval_s)
+        if self._subnets and self._routes_s <= now_s:
+            self._read_routes()
         self._report_changes(now_s)
+
+    def _read_routes(self) -> None:
+        """Compare the subnets with the host's routes. That runs on a thread, because a router may have a million."""
+        subnets = self._subnets
+
+        def compare() -> tuple[tuple[str, str], ...]:
+            return tuple((subnet, self._overlap(subnet)) for subnet in subnets)
+
+        def on_compared(routes: tuple[tuple[str, str], ...]) -> None:
+            if subnets is self._subnets:
+                self._have_routes_changed |= routes != self._routes
+                self._routes, self._routes_s = routes, self._asyncio.time() + self._pace.routes_s
+
+        if self._in_thread(compare, on_compared, self._routes):
+            self._routes_s = math.inf
 
     def _schedule(self, endpoint: _EndpointState, due_s: float) -> None:
         endpoint.due_s = due_s
@@ -234,9 +262,10 @@ class Checker(AgentPart):
                 endpoint.reported = result
                 results.append(result)
         self._changed.clear()
-        if results or have_ports_changed:
+        if results or have_ports_changed or self._have_routes_changed:
+            self._have_routes_changed = False
             assert self._ports_in_use is not None, "the ports in use must be read first"
-            self._report(EndpointsChecked(tuple(results), self._ports_in_use, self._on_loopback))
+            self._report(EndpointsChecked(tuple(results), self._ports_in_use, self._on_loopback, self._routes))
 
     def _find_ports_in_use(self, now_s: float) -> tuple[tuple[str, int], ...]:
         """Return the ports on which programs of this host listen, or have listened within the last `free_s`."""

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import islice
 
-from core.defaults import ENDPOINT, EXPOSED_HOLDER
+from core.defaults import DOCKER_NETWORK, ENDPOINT, EXPOSED_HOLDER
 from core.facts.index import FactIndex
 from core.facts.keys import read_link_key
 from core.facts.types import LinkRecord, UnderlayRecord
@@ -55,7 +55,7 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
     | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
     | `containers` | `peer container ifname` | as below |
     | `names` | `peer container name address` | `name address peer container is_present why at_ms` |
-    | `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
+    | `services` | name | `name kind protocol port hosts targets network endpoints trouble at_ms` |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
     | `projects` | `project service` | `project service ready is_completed peers networks replicas` |
@@ -358,6 +358,7 @@ def _services(status: Status) -> Iterator[tuple[str, Item]]:
                 "port": service.port,
                 "hosts": service.hosts,
                 "targets": service.targets,
+                "network": service.network or DOCKER_NETWORK,
                 "endpoints": endpoints,
                 "trouble": service.problem,
                 "at_ms": _number(service.at_ms),

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.facts.keys import service_key
-from core.facts.types import EndpointRecord, ServiceRecord
+from core.facts.types import EndpointRecord, JoinedRecord, ServiceRecord
+from core.services.projects import project_of
 from core.services.registry import REMOVED, is_valid_service
 from core.types import Address, address_text
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited
@@ -32,12 +33,17 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
     answering = f"healthy endpoints: {len(endpoints)}"
-    headline = (
-        f"service {name}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
-    )
+    subject = f"service {name} on the network {record.network}" if record.network else f"service {name}"
+    headline = f"{subject}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
     text = f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}"
     last_change = Step(text, record.at_ms, newest.cited, is_main=True)
-    return headline, (last_change, *endpoints, *_earlier(evidence, newest, revisions))
+    return headline, (
+        last_change,
+        *_projects(record),
+        *_joined(evidence, record),
+        *endpoints,
+        *_earlier(evidence, newest, revisions),
+    )
 
 
 def _is_valid(fact: ParsedFact[ServiceRecord]) -> bool:
@@ -49,10 +55,29 @@ def _forwarding_text(record: ServiceRecord) -> str:
     return f"forwards to {', '.join(record.targets)}{former}"
 
 
+def _projects(record: ServiceRecord) -> Iterator[Step]:
+    for target in record.targets:
+        if project := project_of(record, target):
+            yield Step(f"{target} selects only containers of the project {project}", depth=1)
+
+
+def _joined(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
+    """Yield the addresses that the service's hosts have in its named network, or why they have none."""
+    for fact in evidence.live(JoinedRecord):
+        body, host = fact.body, evidence.of(fact.peer)
+        if body.network != record.network:
+            continue
+        if body.problem:
+            yield Step(f"{host} cannot join the network: {body.problem}", depth=1, is_main=True)
+        elif body.address and (not record.hosts or fact.peer in record.hosts):
+            yield Step(f"{host} has the address {body.address} in {body.network}", depth=1)
+
+
 def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
     for fact in evidence.live(EndpointRecord):
         body = fact.body
-        if body.service == record.name and body.target in (*record.targets, *record.former):
+        is_of_service = (body.service, body.network) == (record.name, record.network)
+        if is_of_service and body.target in (*record.targets, *record.former):
             endpoint = f"{address_text(Address(body.address))} port {body.port}"
             text = f"{evidence.of(fact.peer)} reports {endpoint} as a healthy endpoint for {body.target}"
             yield Step(text, body.at_ms, fact.cited, 1, is_main=True)

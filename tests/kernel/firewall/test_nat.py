@@ -33,3 +33,11 @@ def test_legacy_mark_only_accept_rule_is_replaced_after_an_upgrade(host: Namespa
     assert host.run(nat.observe) == NAT_RULES
     rules = run(host, "iptables-nft -S FORWARD").splitlines()[1:]
     assert [rule.split()[2:4] for rule in rules] == [["-o", "weave"], ["-i", "weave"]]
+
+
+def test_guarded_subnet_is_observed_and_a_missing_guard_is_noticed(host: Namespace) -> None:
+    guarded = NatRules("weave", (), (), closed=("10.61.220.0/22",), guarded=("10.61.220.0/22",))
+    host.run(lambda: nat.ensure(guarded))
+    assert host.run(nat.observe) == guarded
+    run(host, f"nft flush chain inet {nat.TABLE} prerouting")
+    assert host.run(nat.observe) != guarded

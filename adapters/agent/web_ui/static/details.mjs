@@ -254,6 +254,7 @@ export class Details {
       facts([
         ["Problem", item.trouble],
         ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "exported" : "imported"}`],
+        ["Network", this.model.section("networks").has(item.network) ? this.to("networks", item.network, item.network) : item.network],
         ["Hosts", item.hosts.length ? lines(item.hosts.map((peer) => this.toPeer(peer))) : "all"],
         ["Targets", lines(item.targets.map(code))],
         ["Endpoints", endpoints.length ? lines(endpoints) : "none"],

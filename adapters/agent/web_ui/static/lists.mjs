@@ -111,6 +111,7 @@ const listsOf = (groupKind) => [
     ["Port", (item) => `${item.port}/${item.protocol}`],
     ["Hosts", (item, key, model) => item.hosts.map((peer) => model.label(peer)).join(" ") || "all"],
     ["Targets", (item) => item.targets.join(" ")],
+    ["Network", (item) => item.network],
     ["Healthy endpoints", (item) => item.endpoints.filter((endpoint) => !endpoint.trouble).length],
     ["Problem", (item) => item.trouble],
   ]],

@@ -152,3 +152,17 @@ def test_empty_argument_is_a_usage_error() -> None:
     for args in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
         with pytest.raises(UsageError, match="an argument is empty"):
             service(args)
+
+
+def test_named_network_keeps_the_name_of_a_local_container(
+    run_service: Callable[[str], tuple[str, list[Command]]],
+) -> None:
+    _, commands = run_service("export shop 80 --to shop_web_1:80 --network shop.default")
+    assert commands == [ServiceSet("shop", "export", "80", (), ("shop_web_1:80",), network="shop.default")]
+    _, commands = run_service("export shop 80 --to shop_web_1:80 --network weave")
+    assert commands == [ServiceSet("shop", "export", "80", (), (f"{CONTAINER_ID}:80",))]
+
+
+def test_empty_network_is_not_taken_for_weave() -> None:
+    with pytest.raises(UsageError, match="--network needs the name"):
+        service(["export", "shop", "80", "--network", ""])

@@ -26,6 +26,7 @@ from core.facts.keys import (
     interface_key,
     inventory_key,
     invitation_key,
+    joined_key,
     kept_key,
     labels_key,
     local_container_key,
@@ -34,6 +35,7 @@ from core.facts.keys import (
     policy_key,
     port_key,
     purged_key,
+    service_key,
     subnet_peer_key,
     target_list_key,
     turn_key,
@@ -51,6 +53,7 @@ from core.facts.types import (
     InterfaceRecord,
     InventoryRecord,
     InvitationRecord,
+    JoinedRecord,
     KeptRecord,
     LabelsRecord,
     LocalContainerRecord,
@@ -59,6 +62,7 @@ from core.facts.types import (
     PolicyRecord,
     PortRecord,
     PurgedRecord,
+    ServiceRecord,
     SubnetPeerRecord,
     TargetList,
     TurnRecord,
@@ -102,6 +106,10 @@ CONTAINER = ContainerRecord(
 )
 LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
 LOCAL = LocalContainerRecord("shop-db-1", "shop", "db", ("shop_default",))
+JOINED = JoinedRecord("shop_default", "10.61.220.16/22", True, "")
+GAME = ServiceRecord(
+    "game", 2, "export", "udp", 27015, (), ("server:27015",), (), "none", 7, "games", ("server:27015 games",)
+)
 RARE = (
     EspOffer(7, 0xC0FFEE),
     EspTaken(7),
@@ -146,6 +154,8 @@ def main() -> None:
         put(local_container_key("c8"), LOCAL),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
+        put(joined_key(JOINED.network), JOINED),
+        put(service_key(GAME.name), GAME),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
         put(host_key_key(), HostKeyRecord("c7" * 16, "0.8.0", "1d" * 16)),
         put(access_key("revoked", "c7" * 16), AccessRecord()),
@@ -179,6 +189,8 @@ def kinds_of(message: Message) -> Iterator[str]:
             for fact in delta.facts:
                 if isinstance(fact, Fact) and fact.kind in KINDS:
                     yield f"Deltas with {fact.kind}"
+                    if b"network_kind" in (fact.body or b""):
+                        yield f"Deltas with {fact.kind} on a named network"
 
 
 def plain(value: object) -> Any:  # any JSON value

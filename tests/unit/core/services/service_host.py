@@ -29,6 +29,8 @@ class Host(Driven):
         self.check_request = CheckEndpoints((), ())
         self.healthy: dict[str, tuple[str, ...]] = {}
         self.ports_in_use: tuple[tuple[str, int], ...] = ()
+        self.routes: dict[str, str] = {}
+        """By subnet, the route that overlaps it."""
         self.is_slow = is_slow
         super().__init__(config(datapath=True), streams, kernel)
 
@@ -46,7 +48,8 @@ class Host(Driven):
             addresses = self.healthy.get(f"{check.host}:{check.port}", ())
             results.append(CheckResult(check, addresses, "" if addresses else "connection refused"))
         ports_in_use = tuple(port for port in self.check_request.ports if port in self.ports_in_use)
-        self.process(self.book.happens(EndpointsChecked(tuple(results), ports_in_use)))
+        routes = tuple((subnet, self.routes.get(subnet, "")) for subnet in self.check_request.subnets)
+        self.process(self.book.happens(EndpointsChecked(tuple(results), ports_in_use, routes=routes)))
         self.settle()
 
     def run_command(self, command: Command) -> str:

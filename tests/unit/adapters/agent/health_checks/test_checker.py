@@ -223,3 +223,18 @@ def test_check_that_fails_unexpectedly_does_not_stop_the_others() -> None:
         assert "unexpectedly" in results["odd"].why
 
     asyncio.run(test())
+
+
+def test_overlapping_route_is_reported_when_it_appears_and_when_it_is_gone() -> None:
+    subnet, routes = "10.61.220.0/22", [""]
+
+    async def scenario() -> None:
+        harness = CheckerHarness(Path("/nowhere"), {}, PACE)
+        checker = Checker(harness.events.append, pace=replace(PACE, routes_s=0.01), overlap=lambda _: routes[-1])
+        checker.check(CheckEndpoints((), (), (subnet,)))
+        for route in ("", "10.61.0.0/16", ""):
+            routes.append(route)
+            await harness.until(lambda: harness.events and harness.events[-1].routes == ((subnet, routes[-1]),))
+        await checker.close()
+
+    asyncio.run(scenario())

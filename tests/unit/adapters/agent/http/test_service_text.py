@@ -41,3 +41,9 @@ def test_host_is_shown_by_its_peer_name_if_its_nickname_is_ambiguous() -> None:
     me = status.mesh.peers[0]
     status = replace(status, services=(WEB,), mesh=replace(status.mesh, peers=(me, replace(me, peer=HIGH))))
     assert f"10.32.0.7:80 at {ME}: healthy" in services_text(status)
+
+
+def test_named_network_is_shown_below_the_unchanged_columns() -> None:
+    status = replace(snapshot(), services=(replace(DNS, network="proxy"),))
+    assert services_text(status).splitlines()[1:3] == ["dns   import  53/udp  all    ns:53", "  network proxy"]
+    assert json.loads(services_json(status))[0]["Network"] == "proxy"

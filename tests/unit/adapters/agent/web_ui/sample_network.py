@@ -249,7 +249,7 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
     return {
         "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
         "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
-        "trouble": "one endpoint is unhealthy" if name == "index" else "",
+        "trouble": "one endpoint is unhealthy" if name == "index" else "", "network": "weave",
     }  # fmt: skip
 
 

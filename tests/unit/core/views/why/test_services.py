@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.facts.keys import endpoint_key, service_key
+from core.facts.keys import endpoint_key, joined_key, service_key
 from core.facts.types import (
     EndpointRecord,
+    JoinedRecord,
     ServiceRecord,
 )
 from core.types import address_of
@@ -40,3 +41,19 @@ def test_service_is_explained_with_its_author_endpoints_and_former_targets(clust
     write(h2, service_key("web"), replace(bound, revision=3, kind="", targets=(), former=()))
     cluster.settle()
     assert why(h1, "web").headline == "service web was removed"
+
+
+def test_service_on_a_named_network_is_explained_with_its_project_and_the_hosts_addresses(cluster: Cluster) -> None:
+    h1, h2, h3 = cluster.hosts
+    service = ServiceRecord("web", 1, "export", "tcp", 80, (), ("app:80",), (), "tcp", 7, "proxy", ("app:80 shop",))
+    write(h1, service_key("web"), service)
+    write(h2, joined_key("proxy"), JoinedRecord("proxy", "10.61.220.16/22", False, ""))
+    write(h3, joined_key("proxy"), JoinedRecord("proxy", "", False, "all slots are in use"))
+    cluster.settle()
+    explanation = why(h1, "web")
+    assert explanation.headline.startswith("service web on the network proxy: port 80/tcp")
+    assert lines(explanation)[1:] == [
+        "  app:80 selects only containers of the project shop",
+        "  h2 has the address 10.61.220.16/22 in proxy",
+        "  h3 cannot join the network: all slots are in use",
+    ]
