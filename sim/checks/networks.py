@@ -5,6 +5,8 @@
 - A host keeps the subnet that it knows a network to have, and gives a new network none that it knows another to have.
 - After faults end, every host reports the conflicts that remain, and no others.
 
+The first three also hold for the addresses of hosts in these networks, for which `joined` has further rules.
+
 `invariants` calls this module after each event, and while the hosts converge.
 """
 
@@ -14,12 +16,14 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import NamedTuple
 
-from core.facts.keys import read_attachment_key
-from core.facts.types import AttachmentRecord, RetiredRecord
+from core.facts.keys import attachment_key, read_attachment_key
+from core.facts.types import AttachmentRecord, JoinedRecord, RetiredRecord
 from core.ipam.slots import HOLDER, SLOT_SIZE
+from core.kernel.plan import EXPOSED
 from core.replica import Replica
 from core.types import Address, Cidr, address_text, cidr_of
 from sim.checks.allowed_duplicates import AllowedDuplicates
+from sim.checks.joined import JoinedChecks
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -45,6 +49,9 @@ class NetworkChecks:
         self._duplicates = duplicates
         self._allocations: dict[tuple[int, str], Allocation] = {}
         self._seen: dict[int, tuple[int, int]] = {}
+        self._own_cidrs: dict[int, tuple[str, ...]] = {}
+        """The addresses that each host had itself when it was last checked."""
+        self._joined = JoinedChecks(simulation)
 
     def applied(self, host: Host) -> None:
         """Check the addresses that a host has just chosen. Raises: Violation."""
@@ -58,13 +65,19 @@ class NetworkChecks:
         for key, record in replica.facts.of(host.config.peer, AttachmentRecord):
             endpoint = read_attachment_key(key)[0]
             if record.network and (host.index, endpoint) not in self._allocations:
-                allocation = self._allocation(host, replica, endpoint, record)
+                allocation = self._allocation(host, replica, endpoint, record.network, record.addresses[0])
                 _check_against_knowledge(host, replica, key, allocation)
                 self._check_unique(allocation)
                 self._allocations[host.index, endpoint] = allocation
+        self._check_joined(host, replica)
+
+    def operated(self, host: Host) -> None:
+        """Check a host's kernel after an operation. Raises: Violation."""
+        self._joined.operated(host)
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
         """Yield a problem for each host whose alarms differ from the conflicts among the running containers."""
+        yield from self._joined.unfinished(replicas)
         if not self._allocations:
             return
         members = [host.index for host, _ in replicas]
@@ -82,8 +95,27 @@ class NetworkChecks:
             if reported and is_complete and not has_conflict:
                 yield f"I26: {host.name} reports a conflict that does not exist: {reported[0].result}"
 
-    def _allocation(self, host: Host, replica: Replica, endpoint: str, record: AttachmentRecord) -> Allocation:
-        cidr, ring, allocator = cidr_of(record.addresses[0]), replica.allocator.ring, replica.allocator
+    def _check_joined(self, host: Host, replica: Replica) -> None:
+        """Check the addresses that a host has just chosen for itself. Raises: Violation."""
+        key, known = attachment_key(*EXPOSED), self._joined.networks
+        own = replica.facts.get(host.config.peer, key, AttachmentRecord)
+        before, now = self._own_cidrs.get(host.index, ()), () if own is None else own.addresses
+        self._own_cidrs[host.index] = now
+        for _, record in replica.facts.of(host.config.peer, JoinedRecord):
+            if record.address not in now or record.address in before:
+                continue
+            cidr = cidr_of(record.address)
+            # An address that the host has had may have returned from its disk or from a peer.
+            if known.get((host.index, cidr)) != record.network:
+                allocation = self._allocation(host, replica, EXPOSED[0], record.network, record.address)
+                _check_against_knowledge(host, replica, key, allocation)
+                self._check_unique(allocation)
+                if allocation.slot in self._simulation.expected.allowed_duplicates:
+                    self._simulation.expected.allowed_duplicates.add(address_text(cidr.address))
+            known[host.index, cidr] = record.network
+
+    def _allocation(self, host: Host, replica: Replica, endpoint: str, network: str, address: str) -> Allocation:
+        cidr, ring, allocator = cidr_of(address), replica.allocator.ring, replica.allocator
         number = (cidr.address - cidr.subnet.lo) // SLOT_SIZE
         view = None if ring is None else ring.view()
         slots = [slot.address for slot in allocator.held(HOLDER) if slot.address - slot.subnet.lo == number]
@@ -93,7 +125,7 @@ class NetworkChecks:
         slot = address_text(Address(owned[0]))
         if self._duplicates.is_unaware(host):
             self._simulation.expected.allowed_duplicates.add(slot)
-        return Allocation(host.index, endpoint, record.network, cidr, ring.ring_id, slot)
+        return Allocation(host.index, endpoint, network, cidr, ring.ring_id, slot)
 
     def _check_unique(self, new: Allocation) -> None:
         for other in self._running():

@@ -33,6 +33,9 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
     # A listener needs an address in its endpoints' subnets, whose owners may stay down or be in another ring.
     may_lack_address = len(present) < len(simulation.world.hosts) or "two-rings" in simulation.scenario.allow
     for number, promised in services.sure():
+        if promised.network:
+            # `sim.checks.joined` checks it.
+            continue
         if promised.host not in present:
             # The service may never have reached another host.
             continue

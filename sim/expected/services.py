@@ -19,11 +19,13 @@ class Promised:
     host: int
     """The host on which it is changed."""
     container: str
-    """Its endpoint; empty for all containers."""
+    """Its endpoint. Empty stands for all containers, and on a named network for an import."""
     is_sure: bool = False
     """Whether the last change was acknowledged."""
     is_gone: bool = False
     """Whether the last change was a removal."""
+    network: str = ""
+    """Its named network; empty for `weave`."""
 
 
 class ExpectedServices:
@@ -31,6 +33,8 @@ class ExpectedServices:
 
     def __init__(self) -> None:
         self._services: dict[int, Promised] = {}
+        self.exposures: dict[tuple[int, str], bool | None] = {}
+        """By host and named network, whether the host is exposed there; None while that is unknown."""
 
     def port_of(self, service: int) -> int:
         """Return the unique port of a service."""
@@ -41,19 +45,24 @@ class ExpectedServices:
         expected = self._services.get(service)
         return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
-    def record_request(self, host: int, service: int, container: str) -> bool:
-        """Record a request to create or update a service. Return False if that host may not change it now."""
+    def record_request(self, host: int, service: int, container: str, network: str = "") -> bool:
+        """Record a request to create or update a service. Return False if that host may not change it now.
+
+        A service that is bound again keeps its network.
+        """
         expected = self._services.get(service)
         if expected is not None and (expected.host != host or not expected.is_sure):
             return False
-        self._services[service] = Promised(host, container)
+        if expected is not None and not expected.is_gone:
+            network = network or expected.network
+        self._services[service] = Promised(host, container, network=network)
         return True
 
     def remove(self, host: int, service: int) -> bool:
         """Record a request to remove a service. Return False if it does not exist."""
         if not self.is_there(host, service):
             return False
-        self._services[service] = Promised(host, "", is_gone=True)
+        self._services[service] = Promised(host, "", is_gone=True, network=self._services[service].network)
         return True
 
     def answered(self, name: str, *, is_done: bool) -> None:
@@ -65,6 +74,7 @@ class ExpectedServices:
     def forget(self, host: int) -> None:
         """Drop all expectations about a host's services."""
         self._services = {number: expected for number, expected in self._services.items() if expected.host != host}
+        self.exposures.update((key, None) for key in tuple(self.exposures) if key[0] == host)
 
     def sure(self) -> tuple[tuple[int, Promised], ...]:
         """Return the services whose last change was acknowledged, by number."""
