@@ -18,7 +18,14 @@ from tests.docs.examples import Example, examples
 from tests.docs.machines import HOSTS, Machines, Shell
 
 PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
-WITH_OWN_TESTS = ("compose.md", "home-and-server.md", "multicast.md", "partition.md", "reverse-proxy.md")
+WITH_OWN_TESTS = (
+    "compose.md",
+    "home-and-server.md",
+    "multicast.md",
+    "partition.md",
+    "reverse-proxy.md",
+    "service-recipes.md",
+)
 """Like README, these pages need further programs, and have test files of their own."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
