@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import statistics
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from bench.docker_dns import WEAVE, Host, docker_host
@@ -26,13 +28,7 @@ NAMED, FLAT = "network0", "weave"
 
 def named_networks_figures() -> dict[str, float]:
     """Return the ratios of the driver to `weave`, and the agent's CPU milliseconds per start."""
-    with docker_host() as one, docker_host() as two:
-        sh(*f"ip link add eth0 netns {one.pid} type veth peer name eth0 netns {two.pid}".split())
-        for index, host in enumerate((one, two)):
-            host.run("sh", "-ec", f"ip addr add {ADDRESSES[index]}/30 dev eth0; ip link set eth0 up").check_returncode()
-            name = f"--name=7e:00:00:00:00:0{index + 1}"
-            host.run(WEAVE, "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index]).check_returncode()
-            _create_network(host, NAMED)
+    with linked_hosts() as (one, two):
         named, flat = _path(one, two, NAMED), _path(one, two, FLAT)
         tcp = [tcp_figures(named)["tcp"] / tcp_figures(flat)["tcp"] for _ in range(STREAMS)]
         starts = [_time_start(one, NAMED) / _time_start(one, FLAT) for _ in range(STARTS)]
@@ -40,10 +36,8 @@ def named_networks_figures() -> dict[str, float]:
         for first, count in ((1, FEW), (FEW, MANY)):
             for number in range(first, count):
                 _create_network(one, f"network{number}", is_internal=True)
-                _start(one, f"network{number}")
+                start_container(one, f"network{number}")
             figures[f"named_cpu_ms_{count}"] = _cpu_ms_per_start(one)
-        for host in (one, two):
-            host.run("sh", "-c", "docker rm -f $(docker ps -q)").check_returncode()
         return figures
 
 
@@ -54,6 +48,21 @@ def named_networks_line(figures: dict[str, float]) -> str:
         f"container start {figures['named_start_ratio']:.2f}× (target ≤ 1.1); agent's CPU time per start and exit: "
         + ", ".join(f"{figures[f'named_cpu_ms_{count}']:.0f} ms with {count} networks" for count in (FEW, MANY))
     )
+
+
+@contextmanager
+def linked_hosts() -> Iterator[tuple[Host, Host]]:
+    """Run two connected hosts that both have the network `NAMED`."""
+    with docker_host() as one, docker_host() as two:
+        sh(*f"ip link add eth0 netns {one.pid} type veth peer name eth0 netns {two.pid}".split())
+        for index, host in enumerate((one, two)):
+            host.run("sh", "-ec", f"ip addr add {ADDRESSES[index]}/30 dev eth0; ip link set eth0 up").check_returncode()
+            name = f"--name=7e:00:00:00:00:0{index + 1}"
+            host.run(WEAVE, "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index]).check_returncode()
+            _create_network(host, NAMED)
+        yield one, two
+        for host in (one, two):
+            host.run("sh", "-c", "docker ps -q | xargs -r docker rm -f").check_returncode()
 
 
 def _create_network(host: Host, name: str, *, is_internal: bool = False) -> None:
@@ -67,7 +76,7 @@ def _create(host: Host, network: str) -> str:
     return f"/containers/{host.docker('POST', '/containers/create', body)['Id']}"
 
 
-def _start(host: Host, network: str) -> tuple[str, str]:
+def start_container(host: Host, network: str) -> tuple[str, str]:
     """Start a container; return the path of its network namespace, and its address."""
     container = _create(host, network)
     host.docker("POST", f"{container}/start")
@@ -77,7 +86,7 @@ def _start(host: Host, network: str) -> tuple[str, str]:
 
 
 def _path(one: Host, two: Host, network: str) -> Network:
-    return Network(network, _start(one, network)[0], *_start(two, network), cables=())
+    return Network(network, start_container(one, network)[0], *start_container(two, network), cables=())
 
 
 def _time_start(host: Host, network: str) -> float:

@@ -30,6 +30,7 @@ from bench.compose_up import compose_up_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
 from bench.discovery import discovery_figures
 from bench.docker_dns import docker_dns_figures
+from bench.exports import exports_figures
 from bench.figures import (
     Figures,
     cpu_seconds,
@@ -95,6 +96,7 @@ def main() -> int:
     agent.update(docker_dns_figures())
     print("Named networks", flush=True)
     agent.update(named_networks_figures())
+    agent.update(exports_figures())
     agent.update(compose_up_figures())
     print("Discovery socket", flush=True)
     agent.update(discovery_figures())

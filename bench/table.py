@@ -12,6 +12,7 @@ from bench.cni import cni_lines
 from bench.compose_up import compose_up_line
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
+from bench.exports import exports_line
 from bench.health import health_line
 from bench.multicast import multicast_lines
 from bench.named_networks import named_networks_line
@@ -69,6 +70,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *names_lines(agent),
         *docker_dns_lines(agent),
         named_networks_line(agent),
+        exports_line(agent),
         compose_up_line(agent),
         discovery_line(agent),
         *multicast_lines(agent),

@@ -45,6 +45,7 @@ volumes:
   data:
 """
 """`web` relays requests to `db`, whose page gains the project's name at each start."""
+EXPORTED_PORT = 9000
 TIMEOUT_S = 300.0
 POLL_S = 0.5
 
@@ -91,6 +92,7 @@ def run(directory: Path) -> None:
         for host in HOSTS:
             lab(f"exec {host} -- docker import - {IMAGE}", data=busybox_image())
         deploy()
+        export()
         partition()
         power_cut()
     finally:
@@ -110,9 +112,19 @@ def deploy() -> None:
     pages = [page(f"vps.{project}-web-1", address) for project in ("blog", "shop")]
     check(f"blog reaches its database at {address}, and shop cannot", pages == ["blog", ""])
     url = shown(f"forward vps {PORTS['shop']}")
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT_S) as response:
-        check(f"this machine reaches shop at {url}", response.read() == b"shop\n")
+    check(f"this machine reaches shop at {url}", fetch(url) == "shop")
     print(shown("exec vps -- weave ls --projects"))
+
+
+def export() -> None:
+    """Forward a port of the server to a container at home."""
+    title("A port of the server is forwarded to blog's database at home")
+    shown(f"exec vps -- weave service export blog-db {EXPORTED_PORT} --network blog_default --to db:80")
+    url, deadline = shown(f"forward vps {EXPORTED_PORT}"), time.monotonic() + TIMEOUT_S
+    while (received := fetch(url)) != "blog" and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+    check(f"this machine reaches it at {url}", received == "blog")
+    print(shown("exec vps -- weave service ls"))
 
 
 def partition() -> None:
@@ -160,6 +172,15 @@ def page(client: str, server: str) -> str:
     """Return the page that `HOST.CONTAINER` gets from a server; empty if there is no response."""
     host, container = client.split(".")
     return lab(f"exec {host} -- docker exec {container} sh -c 'busybox timeout 3 wget -qO- {server} || true'")
+
+
+def fetch(url: str) -> str:
+    """Return the page that this machine gets from a URL; empty if there is no response."""
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=TIMEOUT_S) as response:
+            return str(response.read().decode().strip())
+    except OSError:
+        return ""
 
 
 def wait_for_page(text: str, client: str, server: str, expected: str) -> None:

@@ -1,7 +1,7 @@
 """Runs two agents over ESP in a guest with a distribution's kernel: `agents_in_guest.py DIRECTORY`.
 
-They start with the release in DIRECTORY/old, and are upgraded one by one. Then one host's route gets another source
-address, the network is locked, and one host is revoked.
+They start with the release in DIRECTORY/old, and are upgraded one by one. Then one host exports a port to a
+container on a named network, its route gets another source address, the network is locked, and the other is revoked.
 
 The script writes its observations to DIRECTORY/seen.json, which `test_esp_with_agents.py` checks.
 """
@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import sys
 import time
 from collections.abc import Callable
@@ -18,6 +19,8 @@ from typing import Any
 
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_client, host_keys
+from core.defaults import ENDPOINT, IFNAME
+from core.kernel.ifnames_and_macs import inner_ifname
 from datapath.firewall import overlay_firewall
 from datapath.netns import run_in
 from tests.kernel.packets_each_ms import Pings
@@ -31,6 +34,7 @@ ADDRESSES = {"A": "10.32.0.1", "B": "10.32.0.2"}
 PING_INTERVAL_S = 0.01
 """More pings would take much of the emulated CPU."""
 SECOND_ADDRESS = "192.0.2.7"
+NETWORK, PORT, SIZE_BYTES = "games_default", 27015, 50_000
 FAILOVER_S = 5
 """By then, a link whose probes fail has fallen back to the sleeve."""
 
@@ -48,7 +52,10 @@ class Network:
 
     def query(self, host: str, route: str) -> str:
         """Send a request to an agent. Starting `weave` would take seconds of emulation for each poll."""
-        return agent_client.query(Path(self.lab.environment(host)["WEAVE_RUNTIME_DIR"], "control.sock"), route)
+        return agent_client.query(self.control_socket(host), route)
+
+    def control_socket(self, host: str) -> Path:
+        return Path(self.lab.environment(host)["WEAVE_RUNTIME_DIR"], "control.sock")
 
     def associations(self, host: str) -> dict[str, str]:
         """Return the algorithms of the security associations in a host's kernel, by SPI."""
@@ -82,6 +89,35 @@ class Network:
         retired = self.associations(host)
         self.run(host, *PASSWORD, "weave", "upgrade", "--force")
         self.wait_for_esp(retired)
+
+    def export(self) -> dict[str, Any]:
+        """Download from a container on B's named network through a port of A, and count what ESP has carried."""
+        address = self._attach_game()
+        game = str(self.lab.namespace("B", "game").path)
+        with run_in(game, lambda: socket.create_server(("", PORT))) as server:
+            self.run("A", "weave", "service", "export", "game", str(PORT), "--network", NETWORK, "--to", address)
+            eventually(lambda: address in self.lab.run("A", "nft", "list", "ruleset").stdout, "the export")
+            before, port = self._esp_bytes(), (self.lab.address("A", "B"), PORT)
+            with run_in(str(self.lab.namespace("B").path), lambda: socket.create_connection(port)) as client:
+                with server.accept()[0] as connection:
+                    connection.sendall(bytes(SIZE_BYTES))
+                received = len(client.makefile("rb").read())
+        carried = self._esp_bytes() - before
+        self.run("A", "weave", "service", "rm", "game")
+        return {"is_complete": received == SIZE_BYTES, "is_over_esp": carried >= SIZE_BYTES}
+
+    def _attach_game(self) -> str:
+        """Attach a container on B to a named network as the Docker plugin does, and return its address."""
+        holder, netns = f"{ENDPOINT}game", str(self.lab.namespace("B", "game").path)
+        form = [("container", holder), ("ifname", IFNAME), ("network", NETWORK)]
+        cidr = agent_client.send_request(self.control_socket("B"), "POST", "/attach", form).strip()
+        device = inner_ifname(holder, IFNAME)
+        self.run("B", "ip", "link", "set", device, "netns", netns)
+        self.run("B.game", "sh", "-ec", f"ip address add {cidr} dev {device}; ip link set {device} up")
+        return cidr.partition("/")[0]
+
+    def _esp_bytes(self) -> int:
+        return sum(map(int, re.findall(r"lifetime current:\s+(\d+)", self.run("A", "ip", "-s", "xfrm", "state"))))
 
     def change_route_source(self) -> None:
         """Make A's route to B prefer an address that B does not know."""
@@ -128,13 +164,14 @@ class Network:
 def main() -> None:
     out = Path(sys.argv[1])
     results: dict[str, Any] = {}
-    with quiet_lab(lab_file(NAME, HOSTS, launch=None, containers=("A.c", "B.c"))) as lab:
+    with quiet_lab(lab_file(NAME, HOSTS, launch=None, containers=("A.c", "B.c", "B.game"))) as lab:
         network = Network(lab)
         network.launch(str(out / "old/weave"))
         steps: dict[str, Callable[[], object]] = {
             "one upgraded": lambda: network.observe(lambda: network.upgrade("B")),
             "both upgraded": lambda: network.observe(lambda: network.upgrade("A")),
             "metrics": lambda: re.findall(r'weave_esp_errors_total{reason="(\w+)"}', network.query("A", "/metrics")),
+            "export": network.export,
             "other source": lambda: network.observe(network.change_route_source),
             "locked": lambda: network.observe(network.lock),
             "revoked": network.revoke_b,

@@ -1,4 +1,4 @@
-"""Tests an upgrade, the network lock and a revocation over ESP, on CPUs with and without AES instructions.
+"""Tests an upgrade, an export, the network lock and a revocation over ESP, on CPUs with and without AES instructions.
 
 It checks the results of `agents_in_guest.py`. User-Mode Linux cannot run the overlay firewall, without which agents do
 not use ESP, so the guest is QEMU. Its clock counts instructions, so that slow emulation causes no timeouts.
@@ -54,6 +54,10 @@ def test_upgraded_hosts_change_to_chacha20_only_without_aes_instructions(results
 
 def test_esp_stays_in_use_if_the_route_prefers_another_source_address(results: Results) -> None:
     assert results["other source"]["reported"] == results["both upgraded"]["reported"]
+
+
+def test_export_on_a_named_network_is_carried_by_esp(results: Results) -> None:
+    assert results["export"] == {"is_complete": True, "is_over_esp": True}
 
 
 def test_metrics_include_the_kernels_ipsec_errors(results: Results) -> None:
