@@ -79,6 +79,7 @@ from sim.faults.machines import (
     StepClock,
     Upgrade,
 )
+from sim.faults.network_services import ServeOnNetwork, SetNetworkExposure
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
@@ -169,9 +170,11 @@ __all__ = [
     "RestoreNetlinkEvents",
     "Revoke",
     "RollBack",
+    "ServeOnNetwork",
     "ServeStaleResponses",
     "SetContainerState",
     "SetEndpointHealth",
+    "SetNetworkExposure",
     "SetNetworkRange",
     "SetPassword",
     "ShutDown",

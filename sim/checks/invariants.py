@@ -184,10 +184,11 @@ class Checks:
                 raise Violation(f"I3: {host.name} allocated {text}, which belongs to {owner}")
 
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
-        """Check I2 on the configured interfaces, I5, I17 and I24."""
+        """Check I2 on the configured interfaces, I5, I17, I24 and I26."""
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
         running_containers.operated(self._simulation, host, op)
+        self._networks.operated(host)
         item = op.object
         if not isinstance(item, ContainerAddress | BridgeAddress) or op.verb is Verb.REMOVE:
             return

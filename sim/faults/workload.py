@@ -11,7 +11,17 @@ from collections.abc import Callable, Iterator
 from functools import partial
 
 from sim.action import Action
-from sim.faults import addresses, containers, docker_plugin, operators, policies, readiness, services, subnets
+from sim.faults import (
+    addresses,
+    containers,
+    docker_plugin,
+    network_services,
+    operators,
+    policies,
+    readiness,
+    services,
+    subnets,
+)
 from sim.faults.generator import Generator, GeneratorContext, Schedule
 from sim.generate import SWARM, base_profile, features_of, random_phase_ms
 from sim.scenario import Scenario
@@ -59,6 +69,7 @@ class Workload:
         if "networks" in features:
             pause_ms = NETWORKS_MS if duration_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
             every(pause_ms, context_of("named"), docker_plugin.network_changes, 3)
+            every(pause_ms, context_of("joined"), network_services.changes, 6)
         profile = base_profile(seed, profile)
         context, is_slow = context_of("workload"), profile in SLOW_PROFILES
         kinds = _weighted_kinds(simulation.scenario, features, has_bursts=not (is_slow or is_swarm))
