@@ -95,6 +95,7 @@ TARGETS = {
         "tests/docker/test_swarm.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_multicast.py",
+        "tests/docs/test_service_recipes.py",
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/sim/test_dask_cluster.py",
         # Floods, large networks and many seeds.
