@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from adapters.agent.dns.process import DnsServerProcess
-from adapters.agent.http.outages import Health, host_health, project_health
+from adapters.agent.http.outages import Health, host_health
 from adapters.agent.http.request_scheduling import Shared, Snapshot
 from adapters.agent.link_figures import LinkFigures
 from adapters.agent.part import AgentPart, Entry
@@ -22,9 +23,18 @@ from core.types import PeerName
 from core.views.container_findings import policy_bypasses, unpublished
 from core.views.hosts import Item, hosts, local_services, projects
 from core.views.problem_list import all_problems
+from core.views.projects.types import Projects
+from core.views.projects.view import problems_by_project, project_view
 from core.views.shared_dns_names import shared_names
 from core.views.status import Status
 from core.views.topology_map.networks import subnets_by_network
+
+
+class Assessment(NamedTuple):
+    """What is wrong, as one request computes it."""
+
+    problems: list[ReportedProblem]
+    projects: Projects
 
 
 class StatusReader:
@@ -96,9 +106,13 @@ class StatusReader:
 
     def problems(self, status: Status) -> list[ReportedProblem]:
         """Return the list of problems for a current status. O(all facts)."""
-        replica = self._replica
+        return self.assess(status).problems
+
+    def assess(self, status: Status) -> Assessment:
+        """Return the same with the view of projects, which is part of its input. O(all facts)."""
+        replica, projects = self._replica, project_view(status, self._replica.facts)
         local = (*policy_bypasses(replica.facts, replica.policy.tables), *unpublished(replica.inventory.left_out))
-        return all_problems(status, replica.facts, local)
+        return Assessment(all_problems(status, replica.facts, local, projects=projects), projects)
 
     def host_health(self) -> Health:
         """Return whether this host works. O(all facts)."""
@@ -108,8 +122,9 @@ class StatusReader:
 
     def project_health(self) -> dict[str, Health]:
         """Return whether each Compose project works. O(all facts)."""
-        status = self.read()
-        return project_health(status, self._replica.facts, self.problems(status))
+        problems, projects = self.assess(self.read())
+        by_project = problems_by_project(projects, problems, self._replica.config.peer)
+        return {name: Health(dict(it.failures), by_project[name]) for name, it in projects.by_name.items()}
 
     def networks(self) -> dict[str, tuple[str, ...]]:
         """Return the subnets of the named networks, and of all other interfaces under `weave`. O(containers)."""

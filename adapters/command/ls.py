@@ -68,7 +68,7 @@ def _project_lines(services: list[Item], terms: list[str]) -> list[str]:
     if terms and not services:
         raise Failure(f"no project, service, host or network matches {' or '.join(terms)}")
     if not is_terminal():
-        return project_table(services)[1:]
+        return project_table(services, has_notes=False)[1:]
     return project_table(services) or ["No Compose project has a container on the network."]
 
 

@@ -47,9 +47,9 @@ def host_table(hosts: Sequence[Item]) -> list[str]:
     return [*_table(_HOST_COLUMNS, hosts), *([LOCKED] if hosts[0].get("Locked") else [])]
 
 
-def project_table(services: Sequence[Item]) -> list[str]:
-    """Return a heading, and a line for each service."""
-    return _table(_PROJECT_COLUMNS, services)
+def project_table(services: Sequence[Item], *, has_notes: bool = True) -> list[str]:
+    """Return a heading, and a line for each service. The columns that scripts read do not include the notes."""
+    return _table({**_PROJECT_COLUMNS, **({"NOTES": _placement_notes} if has_notes else {})}, services)
 
 
 def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:
@@ -62,6 +62,13 @@ def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:
     notes = [line for host in hosts for line in _notes(host)]
     projects = [*project_table(services), ""] if services else []
     return [*host_table(hosts), "", *projects, *listed, *([""] if notes else []), *notes]
+
+
+def _placement_notes(service: Item) -> str:
+    hosts = {"missing": service.get("MissingOn"), "misplaced": service.get("MisplacedOn")}
+    notes = "; ".join(f"{what} on {', '.join(names)}" for what, names in hosts.items() if names)
+    # The count of replicas already shows that none is ready.
+    return notes or (service.get("Failure", "") if service["Ready"] else "")
 
 
 def _dns_names(container: Item) -> Iterable[str]:

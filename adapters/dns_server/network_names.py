@@ -33,7 +33,7 @@ class NetworkNames:
         """Replace the membership of a name; an empty one removes it."""
         unqualified = name[: name.rfind(".", 0, -1) + 1]
         self._unqualified[unqualified] -= self._by_name.pop(name, None) is not None
-        if membership.members or membership.reserved_by:
+        if membership.members or membership.reserved_by or membership.unreachable:
             self._by_name[name] = membership
             self._unqualified[unqualified] += 1
         if not self._unqualified[unqualified]:

@@ -223,8 +223,9 @@ class Worker:
             case "begin":
                 self._next_table = self._new_table()
             case "names":
-                for *row, members, reserved_by, needed_by in values[0]:
-                    membership = Membership([Member(*member) for member in members], reserved_by, needed_by)
+                for *row, members, reserved_by, needed_by, unreachable in values[0]:
+                    last_known = [Member(*member) for member in unreachable] or ()
+                    membership = Membership([Member(*it) for it in members], reserved_by, needed_by, last_known)
                     (self._next_table or resolver.table).set(*row, membership=membership)
             case "end":
                 assert self._next_table is not None, "the agent has sent 'begin'"

@@ -110,6 +110,27 @@ class Description:
     """Its first exposed ports, for display."""
     bridges: tuple[str, ...] | None = None
     """Its user-defined bridge networks, while it runs; None in recordings up to version 0.9.0."""
+    exit_code: int | None = None
+    """That of its last run while it is stopped, and otherwise 0; None in recordings up to version 0.10.0."""
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """What `weave compose-up` has stored about one project on this host. `ProjectRecord` describes the fields."""
+
+    project: str
+    host: str = ""
+    words: tuple[str, ...] = ()
+    placement: tuple[str, ...] = ()
+    optional: tuple[str, ...] = ()
+    jobs: tuple[str, ...] = ()
+    with_data: tuple[str, ...] = ()
+    networks: tuple[str, ...] = ()
+    file: str = ""
+    digest: str = ""
+    applied_ms: int = 0
+    error: str = ""
+    """Why it cannot be used; completes a sentence that begins with "the placement"."""
 
 
 @dataclass(frozen=True, slots=True)

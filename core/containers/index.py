@@ -98,6 +98,12 @@ def local_containers(facts: FactIndex) -> Iterator[tuple[PeerName, LocalContaine
     return ((peer, record) for peer, _, record in facts.all(LocalContainerRecord) if _is_current(facts, peer))
 
 
+def is_docker_down(facts: FactIndex, peer: PeerName) -> bool:
+    """Return whether a host reports that it has containers, but no Docker that responds."""
+    inventory = facts.get(peer, inventory_key(), InventoryRecord)
+    return inventory is not None and inventory.is_docker_down and _is_current(facts, peer)
+
+
 def by_holder(facts: FactIndex) -> dict[tuple[str, str], ContainerRecord]:
     """Return all attached containers, by host and the identity under which they are attached. O(containers)."""
     return {(peer, holder): record for peer, _, record in all_containers(facts) for holder in record.holders}

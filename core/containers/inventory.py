@@ -5,7 +5,8 @@ published only if it reserves DNS names, so that they do not resolve to another 
 completed job or in a crash loop. The facts are a function of `core.containers.tracker`, and change in the same commit
 as the attachments.
 
-The facts are optional: they leave room in this host's stream for addresses and names.
+The facts are optional: they leave room in this host's stream for addresses and names. Those of declared projects
+(`core.containers.declarations`) get room first.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import replace
 
 from core.component import Component
 from core.containers import shared_labels
+from core.containers.declared import is_declared
 from core.containers.description import STOPPED, UNKNOWN, Description
 from core.containers.images import image_digest
 from core.containers.local_containers import LocalContainers
@@ -45,6 +47,10 @@ class Inventory(Component):
         """The containers whose state or labels wait for room in the stream."""
         self._left_out_at_size = 0
         """The free bytes of the stream when a container was last left out."""
+        inventory = context.facts.get(context.me, inventory_key(), InventoryRecord)
+        self._said_docker_down = inventory is not None and inventory.is_docker_down
+        self.changed: OrderedSet[str] = OrderedSet()
+        """The containers whose facts the last call of `facts_changed` may have written or withdrawn."""
 
     @property
     def left_out(self) -> tuple[str, ...]:
@@ -52,10 +58,14 @@ class Inventory(Component):
         missing = (self._tracker.containers.get(ident) for ident in self._left_out if self._published(ident) is None)
         return tuple(sorted(item.description.name for item in missing if item and item.description))
 
+    def is_published(self, ident: str) -> bool:
+        """Return whether a container has a fact of either kind."""
+        return self._published(ident) is not None or ident in self._local.published
+
     def facts_changed(self) -> None:
         """Publish the containers whose descriptions or attachments have changed."""
         context = self._context
-        self._local.update()
+        self.changed = OrderedSet(self._local.update())
         self._changed.add_all(self._tracker.changed)
         if self._left_out and context.size_left > max(RESERVED_SIZE, self._left_out_at_size):
             self._changed.update(self._left_out)
@@ -64,7 +74,8 @@ class Inventory(Component):
         changed, self._changed = self._changed, OrderedSet()
         for ident in changed:
             self._publish(ident)
-        if changed:
+        self.changed.add_all(changed)
+        if changed or self._said_docker_down != self._tracker.is_docker_down:
             self._write_version()
 
     def _publish(self, ident: str) -> None:
@@ -116,6 +127,8 @@ class Inventory(Component):
             is_crash_looping=container.runs.is_crash_looping,
             is_replicated=description.is_replicated,
             exposed=description.exposed if is_connected else (),
+            exit_code=description.exit_code or 0,
+            has_crashed=container.runs.has_crashed,
         )
 
     def _write(self, ident: str, before: ContainerRecord | None, record: ContainerRecord | None) -> None:
@@ -127,7 +140,8 @@ class Inventory(Component):
             self._delete(ident)
         elif before is None or replace(before, at_ms=record.at_ms) != record:
             change = put(key, record)
-            has_room = context.room if before is not None else context.size_left - size_of(change) >= RESERVED_SIZE
+            reserved = EVICT_BELOW_SIZE if is_declared(context, record.project) else RESERVED_SIZE
+            has_room = context.room if before is not None else context.size_left - size_of(change) >= reserved
             if has_room and size_of(change) <= FACT_BODY_SIZE_MAX:
                 context.write(change)
             else:
@@ -143,13 +157,13 @@ class Inventory(Component):
             missing -= size
             shared_labels.withdraw(context, ident)
             self._changed.add(ident)
-        for key, record in sorted(
-            context.facts.of(context.me, ContainerRecord), key=lambda item: bool(item[1].holders)
-        ):
+        records = context.facts.of(context.me, ContainerRecord)
+        for key, record in sorted(records, key=lambda it: (is_declared(context, it[1].project), bool(it[1].holders))):
             if missing <= 0:
                 return
             missing -= size_of(put(key, record))
             self._leave_out(read_container_key(key))
+            self.changed.add(read_container_key(key))
 
     def _leave_out(self, ident: str) -> None:
         self._delete(ident)
@@ -161,9 +175,11 @@ class Inventory(Component):
     def _write_version(self) -> None:
         """Declare that the running version maintains the facts. The first call is in the agent's first commit."""
         context = self._context
-        record = InventoryRecord(context.config.version)
-        is_declared = context.facts.get(context.me, inventory_key(), InventoryRecord) == record
-        if not is_declared and (self._local.published or context.facts.of(context.me, ContainerRecord)):
+        self._said_docker_down = self._tracker.is_docker_down
+        record = InventoryRecord(context.config.version, self._said_docker_down)
+        before = context.facts.get(context.me, inventory_key(), InventoryRecord)
+        is_needed = self._local.published or context.facts.of(context.me, ContainerRecord)
+        if before != record and (is_needed or record.is_docker_down or (before is not None and before.is_docker_down)):
             context.write(put(inventory_key(), record))
 
     def _delete(self, ident: str) -> None:

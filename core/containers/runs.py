@@ -1,11 +1,12 @@
-"""Decides from the runs of a container whether it is a job that has succeeded, or is in a crash loop.
+"""Decides from the runs of a container whether it is a job that has succeeded, has crashed, or is in a crash loop.
 
-Docker's description does not suffice for either. A server also exits with 0 at `docker stop`, so an exit counts only if
-an agent was watching for signals. A container in a crash loop looks healthy between two crashes.
+Docker's description does not suffice for any of these. A server also exits with 0 at `docker stop`, so an exit counts
+only if an agent was watching for signals. A container in a crash loop looks healthy between two crashes.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from core.containers.description import STOPPED, Description
@@ -16,6 +17,9 @@ STABLE_MS = 45_000
 """A run of this length ends a crash loop. It exceeds the usual connection timeout of 30 seconds."""
 BACKOFF_MAX_MS = 60_000
 """Docker's longest delay before a restart. Source: moby, restartmanager."""
+SIGKILL = 9
+STOP_CODES = (137, 143)
+"""The exit codes of a process that SIGKILL or SIGTERM has ended, as at `docker stop`."""
 
 
 @dataclass(slots=True)
@@ -23,6 +27,11 @@ class Runs:
     """How the recent runs of one container have ended."""
 
     has_succeeded: bool = False
+    has_crashed: bool = False
+    was_stopped: bool = False
+    """Docker has sent its last run the stop signal, or has killed it."""
+    _is_watched: bool = False
+    """No signal to its last run was missed."""
     _is_undisturbed: bool = False
     """The last run was watched, and got no stop signal."""
     _restart_count: int | None = None
@@ -35,15 +44,20 @@ class Runs:
 
     def started(self) -> None:
         """Begin a run, which may end before Docker describes it."""
-        self.has_succeeded, self._is_undisturbed = False, True
+        self.has_succeeded = self.has_crashed = self.was_stopped = False
+        self._is_undisturbed = self._is_watched = True
 
     def events_missed(self) -> None:
         """Assume that a stop signal was among the missed events."""
-        self._is_undisturbed = False
+        self._is_undisturbed = self._is_watched = False
 
-    def report(self, description: Description, *, has_stop_signal: bool) -> int | None:
-        """Record a description. After a restart, return the milliseconds until `settled` must be called."""
-        is_running = description.state != STOPPED
+    def report(self, description: Description, signals: Collection[int]) -> int | None:
+        """Record a description and the run's signals. After a restart, return the milliseconds until `settled`."""
+        is_running, has_stop_signal = description.state != STOPPED, description.stop_signal in signals
+        self._is_watched |= is_running
+        self.was_stopped = has_stop_signal or SIGKILL in signals or (self.was_stopped and not is_running)
+        seems_stopped = description.exit_code in STOP_CODES and not (self._is_watched or self.has_crashed)
+        self.has_crashed = bool(description.exit_code) and not (is_running or self.was_stopped or seems_stopped)
         self._is_undisturbed = not has_stop_signal and (is_running or self._is_undisturbed or self.has_succeeded)
         self.has_succeeded = self._is_undisturbed and description.has_exited_cleanly
         before, self._restart_count = self._restart_count, description.restart_count

@@ -13,7 +13,7 @@ Descriptions may be late, repeated, or missed while the agent restarts. Two rule
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from core.component import Component
@@ -22,10 +22,24 @@ from core.containers.flap_damping import FlapDamping
 from core.containers.runs import Runs
 from core.context import Context
 from core.defaults import IFNAME
-from core.events import ContainerInspected, ContainerMissing, ContainerSignalled, ContainersListed, ContainerStarted
-from core.facts.keys import attachment_key, read_attachment_key, read_container_key
-from core.facts.types import AttachmentRecord, ContainerRecord
-from core.health.diagnostic import ReportedProblem, warning
+from core.events import (
+    ContainerInspected,
+    ContainerMissing,
+    ContainerSignalled,
+    ContainersListed,
+    ContainerStarted,
+    DockerLost,
+)
+from core.facts.keys import (
+    attachment_key,
+    inventory_key,
+    read_attachment_key,
+    read_container_key,
+    read_local_container_key,
+)
+from core.facts.types import AttachmentRecord, ContainerRecord, InventoryRecord, LocalContainerRecord
+from core.formats.versions import version_numbers
+from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from crdt.fact import STREAM_FACTS_MAX
@@ -33,6 +47,11 @@ from crdt.fact import STREAM_FACTS_MAX
 TIMER = "containers/"
 """The timer of a container's hold-down; its ID follows."""
 STOP_TIMER, RESTART_TIMER, LIST_TIMER = f"{TIMER}stopping/", f"{TIMER}restarted/", f"{TIMER}listed"
+DOCKER_TIMER = f"{TIMER}docker"
+DOCKER_DOWN_MS = 30_000
+"""How long Docker may be unreachable, as during its upgrade, before that is an outage."""
+FIRST_WITH_JOBS = (0, 10, 0)
+"""Earlier versions have published a job that has succeeded as stopped."""
 SURVIVED_MS = 60_000
 """How long after its stop timeout a container that still runs is ready again. `docker stop` would have killed it."""
 DESCRIBED_MS = 15_000
@@ -82,10 +101,16 @@ class Tracker(Component):
         self._context = context
         self._changed_keys = context.facts.watch_keys((AttachmentRecord, ContainerRecord))
         published = {read_container_key(key): record for key, record in context.facts.of(context.me, ContainerRecord)}
+        inventory = context.facts.get(context.me, inventory_key(), InventoryRecord)
+        writer = context.config.version if inventory is None else inventory.version
+        knew_jobs = writer == context.config.version or version_numbers(writer) >= FIRST_WITH_JOBS
+        local = context.facts.of(context.me, LocalContainerRecord)
         self._containers = {
-            ident: Container(holders=record.holders, runs=Runs(record.has_succeeded))
-            for ident, record in published.items()
+            read_local_container_key(key): Container(runs=_runs_of(record)) for key, record in local if record.state
         }
+        for ident, record in published.items():
+            self._containers[ident] = Container(holders=record.holders, runs=_runs_of(record, knew_jobs=knew_jobs))
+        self._is_docker_lost = self._is_docker_down = inventory is not None and inventory.is_docker_down
         self._by_holder: dict[str, str] = {}
         self._sidecars = _sidecars_of(published)
         """For each container that shares another's network namespace, the other's ID."""
@@ -107,12 +132,21 @@ class Tracker(Component):
         """Whether Docker has listed its containers, and described each of them."""
         return self._awaited is not None and not self._awaited
 
+    @property
+    def is_docker_down(self) -> bool:
+        """Whether this host has containers, and Docker has not responded for `DOCKER_DOWN_MS`."""
+        return self._is_docker_down and bool(self._containers)
+
     def network_owner(self, ident: str) -> Container | None:
         """Return the container whose network namespace another one shares; None if there is none."""
         return self._containers.get(self._sidecars.get(ident, ""))
 
     def problems(self) -> Iterator[ReportedProblem]:
-        """Yield a warning from the first eviction until half of the containers are removed."""
+        """Yield an alarm without Docker, and a warning from the first eviction until half of the containers go."""
+        if self.is_docker_down:
+            text = "Docker does not respond, although this host has containers"
+            advice = "see 'systemctl status docker'; if Docker is uninstalled, run 'weave set --docker-api='"
+            yield alarm(Problem.DOCKER_DOWN, text, advice)
         if self._has_evicted:
             text = (
                 f"Docker has more than {CONTAINERS_MAX} containers on this host, so the agent ignores some that are "
@@ -158,6 +192,9 @@ class Tracker(Component):
 
     def listed(self, event: ContainersListed) -> None:
         """Forget the containers that were removed while no agent was watching. Any other may have restarted."""
+        if self._is_docker_lost:
+            self._is_docker_lost = self._is_docker_down = False
+            self._context.timer(DOCKER_TIMER, None)
         existing = frozenset(event.containers)
         for ident, container in tuple(self._containers.items()):
             container.signals.clear()
@@ -169,15 +206,29 @@ class Tracker(Component):
             if self._awaited:
                 self._context.timer(LIST_TIMER, DESCRIBED_MS)
 
+    def docker_lost(self, _event: DockerLost) -> None:
+        """Begin the wait for Docker."""
+        if not self._is_docker_lost:
+            self._is_docker_lost = True
+            self._context.timer(DOCKER_TIMER, DOCKER_DOWN_MS)
+
+    def revisit_projects(self, projects: Collection[str]) -> None:
+        """Count the containers of some Compose projects as changed."""
+        for ident, container in self._containers.items():
+            if container.description is not None and container.description.project in projects:
+                self._pending.add(ident)
+
     def clear(self) -> None:
         """Forget everything before this host is reset."""
         self._has_left = True
         self.listed(ContainersListed(()))
 
     def timer(self, name: str) -> None:
-        """End the wait for descriptions, or for a container's exit or next crash, or its hold-down."""
+        """End the wait for Docker or descriptions, or for a container's exit or next crash, or its hold-down."""
         ident = name.rpartition("/")[2]
-        if name == LIST_TIMER:
+        if name == DOCKER_TIMER:
+            self._is_docker_down = self._is_docker_lost
+        elif name == LIST_TIMER:
             self._awaited = OrderedSet()
         elif ident in self._containers and name.startswith(STOP_TIMER):
             self._containers[ident].signals.clear()
@@ -226,7 +277,7 @@ class Tracker(Component):
         if description is None or description.state == UNKNOWN:
             return
         state, has_stop_signal = description.state, description.stop_signal in container.signals
-        if settle_ms := container.runs.report(description, has_stop_signal=has_stop_signal):
+        if settle_ms := container.runs.report(description, container.signals):
             self._context.timer(RESTART_TIMER + ident, settle_ms)
         if state != STOPPED and description.ignores_health:
             state = READY
@@ -271,6 +322,13 @@ class Tracker(Component):
             self._sidecars.pop(ident, None)
             self._has_evicted &= len(self._containers) > CONTAINERS_MAX // 2
             self._pending.add(ident)
+
+
+def _runs_of(record: ContainerRecord | LocalContainerRecord, *, knew_jobs: bool = True) -> Runs:
+    """Return what an earlier agent has published about the last run. Its description then confirms a success."""
+    is_stopped = record.state == STOPPED
+    has_succeeded = record.has_succeeded or (is_stopped and not knew_jobs)
+    return Runs(has_succeeded, record.has_crashed, was_stopped=is_stopped and not record.has_crashed)
 
 
 def _rank(container: Container) -> int:

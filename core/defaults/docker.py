@@ -25,3 +25,5 @@ POSITION_OPTION = "works.weave.position"
 """The endpoint option by which a service keeps its address: see `AttachRequested.position`."""
 SHORT_ID_SIZE = 12
 """The length of a short ID, as Docker displays it. Container names that stand in for an ID are truncated likewise."""
+COMPOSE_DIRECTORY = "/var/lib/weave-compose"
+"""Where `weave compose-up` stores this host's part of each project, in `PROJECT.yaml`."""

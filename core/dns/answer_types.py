@@ -87,15 +87,14 @@ class NameAnswers:
     """The Compose projects with a running container that depends on a service of this name. Ascending."""
     is_in_projects: bool = False
     """The name is outside the weave domain, and each address is only for the clients of its own project."""
+    unreachable: tuple[HostAnswer, ...] = ()
+    """The last addresses of a service that is placed on unreachable hosts; see `core.dns.placed_names`."""
 
     @property
     def membership(self) -> Membership:
         """What `core.dns.resolution` selects from."""
-        members = [
-            Member(it.address.to_bytes(16), it.ttl_s, it.rank, it.is_ready, it.is_starting, it.project, it.group)
-            for it in self.hosts
-        ]
-        return Membership(members, self.reserved_by, self.needed_by)
+        unreachable = list(map(_member, self.unreachable)) if self.unreachable else ()
+        return Membership(list(map(_member, self.hosts)), self.reserved_by, self.needed_by, unreachable)
 
 
 class Member(NamedTuple):
@@ -118,3 +117,11 @@ class Membership(NamedTuple):
     reserved_by: Sequence[str] = ()
     needed_by: Sequence[str] = ()
     """The projects that depend on a service with the name."""
+    unreachable: Sequence[Member] = ()
+    """As in `NameAnswers`. Only one rule of `core.dns.resolution` uses them."""
+
+
+def _member(host: HostAnswer) -> Member:
+    return Member(
+        host.address.to_bytes(16), host.ttl_s, host.rank, host.is_ready, host.is_starting, host.project, host.group
+    )

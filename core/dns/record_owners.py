@@ -14,7 +14,8 @@ from core.containers.index import ContainerIndex, state_of
 from core.context import Context
 from core.defaults import COMPOSE_PROJECT
 from core.dns.fqdn import is_within, key_of, problem_of
-from core.dns.records import EXPORTED, Record, network_key, zone_key
+from core.dns.placed_names import PlacedNames
+from core.dns.records import EXPORTED, Record, is_in_network, network_key, zone_key
 from core.facts.causes import Cause
 from core.facts.keys import read_workload_key, workload_key
 from core.facts.removed_peers import removed_peers
@@ -84,6 +85,11 @@ class RecordOwners:
         workload = self._context.facts.get(peer, workload_key(record.container), WorkloadRecord)
         labels = (label for label in (() if workload is None else workload.labels) if label.startswith(PROJECT_LABEL))
         return Owner(project=next(labels, "").removeprefix(PROJECT_LABEL))
+
+    def is_placed(self, peer: PeerName, record: NameRecord, placed: PlacedNames) -> bool:
+        """Return whether a record is on a named network, and of a service that this host has placed on its host."""
+        container = self._index.of_holder(peer, record.container) if is_in_network(record) else None
+        return container is not None and placed.includes(peer, container.project, container.service)
 
     def projects_reserving(self, name: str) -> tuple[str, ...]:
         """Return the projects that reserve a name, ascending. Unreachable hosts count until they are removed."""

@@ -10,8 +10,10 @@ On the Docker plugin's networks, the first of `_RULES` that applies to a name de
 1. A name on another Docker network of the client belongs to that network.
 2. A name of the client's Compose project resolves within that project, on all hosts. That includes aliases outside the
    weave domain. A service that the project only depends on resolves to no other project.
-3. The name of a local container resolves to that container alone.
-4. Any other name resolves to its containers on all hosts.
+3. A placed service that has no reachable replica resolves to its last addresses on named networks, because a client
+   that is told that it does not exist may crash, or take a public address from a search domain.
+4. The name of a local container resolves to that container alone.
+5. Any other name resolves to its containers on all hosts.
 
 The names on a network that spans hosts by name are only for its members, as `NAME` and as `NAME.NETWORK`. They precede
 those in the weave domain, in the order of the networks' names. A client that is only on such networks resolves no other
@@ -48,6 +50,7 @@ class Rule(Enum):
     PRIVATE = auto()
     GROUP = auto()
     PROJECT = auto()
+    UNREACHABLE_HOST = auto()
     NETWORK = auto()
     LOCAL_CONTAINER = auto()
     NOT_ON_NETWORKS = auto()
@@ -112,7 +115,7 @@ class _Query:
         for suffix, label in querier.networks:
             for short in (name, name.removesuffix(suffix)) if _ends_with(name, suffix) else (name,):
                 membership = records.membership(f"{NETWORK_KEY_PREFIX}{short}{label}")
-                if membership.members or membership.reserved_by:
+                if membership.members or membership.reserved_by or membership.unreachable:
                     self.on_networks.append((short, membership))
 
     def in_domain(self) -> tuple[Membership, Rule]:
@@ -146,6 +149,23 @@ def _own_on_networks(query: _Query) -> Resolution | None:
         if own := _of_project(membership, query.querier.project):
             return Resolution(Rule.PROJECT, query.choose(name, own))
     return None
+
+
+def _placed_on_unreachable_host(query: _Query) -> Resolution | None:
+    """Any reachable container wins that a later rule would give, except another project's over the client's own."""
+    candidates = [membership.unreachable for _, membership in query.on_networks if membership.unreachable]
+    if not candidates:
+        return None
+    in_own_project = _own_in_domain(query)
+    for members in candidates:
+        if own := [member for member in members if member.project == query.querier.project]:
+            is_reachable = in_own_project is not None and in_own_project.members
+            return None if is_reachable else Resolution(Rule.UNREACHABLE_HOST, preferred(own))
+    if in_own_project or _reserved_on_networks(query) or _any_on_networks(query) or _local_container(query):
+        return None
+    if not query.querier.is_only_on_named and query.reachable(query.in_domain()[0].members):
+        return None
+    return Resolution(Rule.UNREACHABLE_HOST, preferred(candidates[0]))
 
 
 def _own_in_domain(query: _Query) -> Resolution | None:
@@ -192,6 +212,7 @@ def _not_on_networks(query: _Query) -> Resolution | None:
 _RULES = (
     _private_name,
     _own_on_networks,
+    _placed_on_unreachable_host,
     _own_in_domain,
     _reserved_on_networks,
     _any_on_networks,

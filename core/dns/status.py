@@ -45,3 +45,5 @@ class DnsServerStatus:
     """Why it is not serving queries; empty if it is."""
     has_failed: bool = False
     """The whole process has failed, not just one listener."""
+    has_only_yielded: bool = False
+    """The only problem is that it leaves port 53 of some addresses to another DNS server, as it is meant to."""

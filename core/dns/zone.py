@@ -1,7 +1,8 @@
 """Builds the DNS zone from the records of all hosts, and pushes changes to the DNS server.
 
 A name resolves to the records of all reachable hosts. An unreachable host's records are served for a few more seconds
-(`core.dns.reachability_hold`). If a host has lost its saved state, only the records that it has published since then
+(`core.dns.reachability_hold`), and those of a placed service are kept as a last resort (`core.dns.placed_names`). If a
+host has lost its saved state, only the records that it has published since then
 count, so deleted records never reappear. A container's name or a manually added name shadows a service of that name.
 
 Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). From them,
@@ -23,6 +24,7 @@ from core.context import Context
 from core.defaults import IFNAME
 from core.dns.answer_types import NETWORK_KEY_PREFIX, HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.dns.fqdn import TTL_MAX_S, is_within, problem_of
+from core.dns.placed_names import PlacedNames
 from core.dns.reachability_hold import TIMER, ReachabilityHold
 from core.dns.record_owners import RecordOwners
 from core.dns.records import (
@@ -61,6 +63,7 @@ class Zone(Component):
         self._changed_keys = context.facts.watch_keys(KINDS)
         self._links = context.facts.watch(LinkRecord)
         self._owners = RecordOwners(context)
+        self._placed = PlacedNames(context)
         self._by_peer: dict[PeerName, dict[str, Record]] = {}
         self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
         self._served: dict[str, NameAnswers] = {}
@@ -120,6 +123,8 @@ class Zone(Component):
             self._read(peer, keys)
         self._changed_keys.clear()
         self._changed.add_all(self._owners.refresh(self._by_peer))
+        for peer in self._placed.refresh():
+            self._mark_changed(peer)
         self._send_changes()
 
     def timer(self, name: str) -> None:
@@ -228,9 +233,12 @@ class Zone(Component):
         hosts: dict[tuple[int, str, int], HostAnswer] = {}
         services: dict[tuple[int, int, str, int], ServiceAnswer] = {}
         texts: dict[str, TextAnswer] = {}
+        unreachable: list[HostAnswer] = []
         domain = self._context.config.domain
         for (peer, _), record in self._records_of(key):
             if not self._hold.is_present(peer):
+                if isinstance(record, NameRecord) and self._owners.is_placed(peer, record, self._placed):
+                    unreachable.append(self._host_answer(peer, record))
                 continue
             rank, ttl_s = int(peer != self._context.me), self._ttl_s(record)
             match record:
@@ -257,6 +265,7 @@ class Zone(Component):
             self._owners.projects_reserving(key),
             self._owners.projects_needing(key),
             is_in_projects=bool(once) and not (key.startswith(NETWORK_KEY_PREFIX) or is_within(key, domain)),
+            unreachable=tuple(unreachable[:ANSWERS_MAX]),
         )
 
     def _host_answer(self, peer: PeerName, record: NameRecord) -> HostAnswer:

@@ -10,8 +10,6 @@ partition. `docs/explanation/crdt.md` has the argument.
 
 from __future__ import annotations
 
-import re
-
 from core.component import Component
 from core.context import Context
 from core.facts.keys import home_key, peer_key, read_forgotten_key, read_retired_key
@@ -27,6 +25,7 @@ from core.facts.purge_list import (
 )
 from core.facts.removed_peers import is_obsolete, position, removed_peers
 from core.facts.types import ForgottenRecord, HomeRecord, PeerRecord, PurgedRecord, RetiredRecord, gone, put
+from core.formats.versions import version_numbers
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.takeover_votes import takeovers
@@ -159,8 +158,7 @@ class Purge(Component):
         record = self._context.facts.get(peer, peer_key(), PeerRecord)
         if record is None:
             return False
-        numbers = tuple(map(int, re.findall(r"[0-9]{1,9}", record.version)[:3]))
-        return record.version == self._context.config.version or numbers > LAST_VERSION_WITHOUT
+        return record.version == self._context.config.version or version_numbers(record.version) > LAST_VERSION_WITHOUT
 
     # Purging.
 

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from core.containers.description import STOPPED, UNHEALTHY
 from core.containers.images import UNNAMED
-from core.containers.index import all_containers
+from core.containers.index import Changed, all_containers
 from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
-from core.defaults import COMPOSE_PREFIX, REPLICATED_LABEL
+from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
 from core.facts.keys import labels_key, peer_key
 from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
@@ -32,7 +32,7 @@ def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
     """Yield the containers on reachable hosts that are in a crash loop, or fail their health check. O(containers)."""
     for peer, _, record in all_containers(facts):
         if (record.is_crash_looping or record.state == UNHEALTHY) and peer in reached:
-            host = _nickname(facts, peer)
+            host = nickname(facts, peer)
             advice = f"on {host}, see 'docker logs {shlex.quote(record.name)}'"
             if record.is_crash_looping:
                 kind, state = Problem.CONTAINER_CRASH_LOOP, "in a crash loop: it exits soon after each restart"
@@ -43,60 +43,44 @@ def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
             yield replace(problem, peer=peer)
 
 
-def split_volumes(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
-    """Yield the Compose services with local data that run on several reachable hosts by accident. O(containers)."""
-    services: dict[tuple[str, str], dict[PeerName, bool]] = {}
-    for peer, _, record in all_containers(facts):
-        if record.has_volume and record.service and record.state != STOPPED and peer in reached:
-            is_intended = services.setdefault((record.project, record.service), {})
-            is_intended[peer] = record.is_replicated and is_intended.get(peer, True)
-    for (project, service), is_intended in sorted(services.items()):
-        if len(is_intended) > 1 and not all(is_intended.values()):
-            result = (
-                f"service {service} of the Compose project {project} has local data and runs on several hosts "
-                f"({hosts_text(facts, is_intended)}): each has its own data, and the name {service} resolves to all"
-            )
-            advice = (
-                f"on each of them, place it with 'weave compose-up HOST={shlex.quote(service)} ...', where HOST has "
-                f"the right data; if replicas are intended, name all their hosts, or set the label "
-                f"{REPLICATED_LABEL}=true"
-            )
-            yield warning(Problem.VOLUME_SPLIT, "containers", result, advice, subject=f"{project}/{service}")
-
-
-def differing_replicas(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
-    """Yield the services whose image or shared labels differ between reachable hosts. O(containers).
-
-    Reverse proxies merge the replicas of a Compose service, and other containers with the same name.
-    """
-    services: dict[tuple[str, str], dict[PeerName, OrderedSet[Trait]]] = {}
+def differing_containers(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
+    """Yield the containers outside Compose that reverse proxies merge by their name, but that differ. O(containers)."""
+    by_name: dict[str, list[Changed]] = {}
     for peer, ident, record in all_containers(facts):
-        is_merged = record.service or (record.sharing == SHARED and not record.project)
+        if record.sharing == SHARED and not record.project and record.state != STOPPED and peer in reached:
+            by_name.setdefault(record.service or record.name, []).append((peer, ident, record))
+    for _, copies in sorted(by_name.items()):
+        yield from differing_copies(facts, copies)
+
+
+def differing_copies(facts: FactIndex, copies: Sequence[Changed]) -> Iterator[ReportedProblem]:
+    """Yield a problem if the image or the shared labels of running containers that count as one differ by host."""
+    hosts: dict[PeerName, OrderedSet[Trait]] = {}
+    for peer, ident, record in copies:
         # Only running containers of hosts that run 0.8.1 or later have an image.
-        if is_merged and record.image and record.state != STOPPED and peer in reached:
-            hosts = services.setdefault((record.project, record.service or record.name), {})
-            hosts.setdefault(peer, OrderedSet()).add_all(
-                _traits(record, facts.get(peer, labels_key(ident), LabelsRecord))
-            )
-    for (project, service), hosts in sorted(services.items()):
-        if differences := _differences(list(hosts.values())):
-            subject = f"service {service} of the Compose project {project}" if project else f"container {service}"
-            result = (
-                f"{subject} differs between hosts ({hosts_text(facts, hosts)}) in "
-                f"{differences}, but DNS and reverse proxies treat it as one"
-            )
-            advice = (
-                f"if these are unrelated, give each {'project' if project else 'container'} its own name; "
-                "otherwise update all hosts, because Traefik answers 404 for a router that has two definitions"
-            )
-            name = f"{project}/{service}" if project else service
-            yield warning(Problem.REPLICAS_DIFFER, "containers", result, advice, subject=name)
+        if record.image:
+            traits = _traits(record, facts.get(peer, labels_key(ident), LabelsRecord))
+            hosts.setdefault(peer, OrderedSet()).add_all(traits)
+    if len(hosts) < 2 or not (differences := _differences(list(hosts.values()))):
+        return
+    first = copies[0][2]
+    project, name = first.project, first.service or first.name
+    subject = f"service {name} of the Compose project {project}" if project else f"container {name}"
+    result = (
+        f"{subject} differs between hosts ({hosts_text(facts, hosts)}) in {differences}, but DNS and reverse proxies "
+        "treat it as one"
+    )
+    advice = (
+        f"if these are unrelated, give each {'project' if project else 'container'} its own name; "
+        "otherwise update all hosts, because Traefik answers 404 for a router that has two definitions"
+    )
+    yield warning(Problem.REPLICAS_DIFFER, "containers", result, advice, subject=f"{project}/{name}".removeprefix("/"))
 
 
 def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProblem]:
     """Yield one finding for all containers that a policy selects, but that have another interface. O(containers)."""
     selected = list(selected_with_bypass(facts, tables))
-    containers = [f"{record.name} on {_nickname(facts, peer)} ({networks_text(record)})" for peer, record in selected]
+    containers = [f"{record.name} on {nickname(facts, peer)} ({networks_text(record)})" for peer, record in selected]
     if containers:
         result = (
             "policies do not cover a container's second interface, which carries its traffic to the outside, its "
@@ -119,13 +103,19 @@ def unshared_labels(facts: FactIndex) -> Iterator[ReportedProblem]:
     for peer, _, record in all_containers(facts):
         if record.sharing in (TOO_LARGE, NO_ROOM):
             why, _, advice = WHY_NOT_SHARED[record.sharing].partition("; ")
-            result = f"{record.name} on {_nickname(facts, peer)} is not listed for reverse proxies: {why}"
+            result = f"{record.name} on {nickname(facts, peer)} is not listed for reverse proxies: {why}"
             yield warning(Problem.LABELS_NOT_SHARED, "discovery", result, advice, subject=record.name)
+
+
+def nickname(facts: FactIndex, peer: PeerName) -> str:
+    """Name a host for a message."""
+    record = facts.get(peer, peer_key(), PeerRecord)
+    return record.nickname if record is not None and record.nickname else peer
 
 
 def hosts_text(facts: FactIndex, peers: Iterable[PeerName]) -> str:
     """Name hosts for a message."""
-    return listed(_nickname(facts, peer) for peer in peers)
+    return listed(nickname(facts, peer) for peer in peers)
 
 
 def listed(names: Iterable[str]) -> str:
@@ -155,8 +145,3 @@ def _differences(hosts: list[OrderedSet[Trait]]) -> str:
         keys[kind] = OrderedSet(key for trait_kind, key, _ in partial if trait_kind == kind)
     labels = listed(map(ascii, keys[LABEL]))
     return " and ".join(filter(None, ("its image" if keys[IMAGE] else "", labels and f"the labels {labels}")))
-
-
-def _nickname(facts: FactIndex, peer: PeerName) -> str:
-    record = facts.get(peer, peer_key(), PeerRecord)
-    return record.nickname if record is not None and record.nickname else peer

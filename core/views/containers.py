@@ -122,9 +122,9 @@ def attached_containers(
         holder, ifname = read_attachment_key(key)
         ident, record = described.get((peer, holder), (holder, None))
         grouped.setdefault((peer, ident), []).append(
-            Interface(holder, ifname, attachment, _network(attachment, record))
+            Interface(holder, ifname, attachment, network_of(attachment, record))
         )
-    waiting = {item.container for item in status.attachments if item.waits_for not in ("", NOT_IN_HISTORY)}
+    waiting = waiting_holders(status)
     containers = []
     for (peer, _), interfaces in grouped.items():
         holder = interfaces[0].holder
@@ -139,16 +139,22 @@ def attached_containers(
     return containers
 
 
-def _is_missed(host: PeerStatus, facts: FactIndex) -> bool:
-    """Return whether an unreachable host has containers, or is permanent and has not left with `weave reset`."""
-    has_left = facts.get(host.peer, home_key(), HomeRecord) is None
-    return bool(facts.of(host.peer, AttachmentRecord)) or not (host.is_ephemeral or has_left)
+def waiting_holders(status: Status) -> frozenset[str]:
+    """Return the identities of this host's attachments whose interfaces are not up yet."""
+    return frozenset(item.container for item in status.attachments if item.waits_for not in ("", NOT_IN_HISTORY))
 
 
-def _network(attachment: AttachmentRecord, container: ContainerRecord | None) -> str:
+def network_of(attachment: AttachmentRecord, container: ContainerRecord | None) -> str:
+    """Return the name of an attachment's Docker network."""
     if attachment.network or container is None:
         return attachment.network or DOCKER_NETWORK
     entries = (text.rpartition(" ") for text in container.networks)
     return next(
         (name for name, _, cidr in entries if cidr in attachment.addresses), container.network or DOCKER_NETWORK
     )
+
+
+def _is_missed(host: PeerStatus, facts: FactIndex) -> bool:
+    """Return whether an unreachable host has containers, or is permanent and has not left with `weave reset`."""
+    has_left = facts.get(host.peer, home_key(), HomeRecord) is None
+    return bool(facts.of(host.peer, AttachmentRecord)) or not (host.is_ephemeral or has_left)

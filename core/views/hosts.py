@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from core.containers.description import READY, STOPPED
-from core.containers.index import local_containers
 from core.facts.index import FactIndex
 from core.health.link_quality import LinkQuality
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-from core.views.containers import NOT_CONNECTED, AttachedContainer, attached_containers, host_states
+from core.views.containers import AttachedContainer, attached_containers, host_states
 from core.views.membership import admitter_of, is_locked, members_by_peer
-from core.views.projects import compose_services
+from core.views.projects.replicas import is_reached, service_replicas
+from core.views.projects.types import ComposeService
+from core.views.projects.view import project_view
 from core.views.status import Status
 from core.views.topology_map.container_names import HASH, ContainerNames
 
@@ -51,48 +52,58 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
 
 def projects(status: Status, facts: FactIndex) -> list[Item]:
     """Return the services of all Compose projects. O(all facts)."""
-    states, nicknames = host_states(status, facts), _nicknames(status)
-    attached = attached_containers(status, facts, states, ContainerNames(status, facts))
+    nicknames, view = _nicknames(status), project_view(status, facts)
     return [
-        {
-            "Project": service.project,
-            "Service": service.name,
-            "Ready": service.ready,
-            "Total": len(service.replicas),
-            "Completed": service.is_completed,
-            "Hosts": sorted(nicknames[peer] for peer in service.peers),
-            "Networks": list(service.networks),
-            "Containers": [
-                {
-                    "Name": replica.name,
-                    "Host": nicknames[replica.peer],
-                    "State": replica.state,
-                    "HasData": replica.has_data,
-                }
-                for replica in service.replicas
-            ],
-        }
-        for service in compose_services(facts, states, attached)
+        _service(service, project.failures.get(service.name, ""), nicknames)
+        for project in view.by_name.values()
+        for service in project.services
     ]
 
 
 def local_services(status: Status, facts: FactIndex) -> list[Item]:
-    """Return the Compose containers on Docker's own networks, for `weave compose-up`. O(all facts).
-
-    Only a container on a bridge is known to run.
-    """
+    """Return the Compose containers that are only on Docker's own networks, for `weave compose-up`. O(all facts)."""
     states, nicknames = host_states(status, facts), _nicknames(status)
     return [
         {
-            "Project": record.project,
-            "Service": record.service,
-            "Name": record.name,
-            "Host": nicknames[peer],
-            "State": READY if record.bridges and states[peer] != NOT_CONNECTED else STOPPED,
+            "Project": replica.project,
+            "Service": replica.service,
+            "Name": replica.name,
+            "Host": nicknames[replica.peer],
+            "State": READY if replica.is_running and is_reached(states, replica.peer) else STOPPED,
         }
-        for peer, record in local_containers(facts)
-        if record.service and peer in states
+        for replica in service_replicas(facts, states, ())
+        if replica.record is None
     ]
+
+
+def _service(service: ComposeService, failure: str, nicknames: Mapping[PeerName, str]) -> Item:
+    def named(hosts: Iterable[str]) -> list[str]:
+        return sorted(nicknames.get(PeerName(host), host) for host in hosts)
+
+    return {
+        "Project": service.project,
+        "Service": service.name,
+        "Ready": service.ready,
+        "Total": service.total,
+        "Completed": service.is_completed,
+        "Hosts": named(service.hosts),
+        "Networks": list(service.networks),
+        "Failure": failure,
+        "MissingOn": named(service.missing_on),
+        "MisplacedOn": named(service.misplaced_on),
+        "CompletedOn": named(service.completed_on),
+        # `weave compose-up` takes these for the places that have data, so only containers that exist belong here.
+        "Containers": [
+            {
+                "Name": replica.name,
+                "Host": nicknames[replica.peer],
+                "State": replica.state,
+                "HasData": replica.has_volume,
+                "OnNetwork": replica.record is not None,
+            }
+            for replica in service.replicas
+        ],
+    }
 
 
 def _nicknames(status: Status) -> dict[PeerName, str]:

@@ -21,11 +21,13 @@ from core.health.problems import Problem
 from core.mesh.build_status import NO_AGENT
 from core.mesh.capacity import REMEDY, nearly_full_warning
 from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
-from core.views import container_findings, project_findings
+from core.views import container_findings
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
 from core.views.containers import CONNECTED, NOT_CONNECTED, THIS_HOST, host_states
 from core.views.past_status import NOT_IN_HISTORY
+from core.views.projects.types import Projects
+from core.views.projects.view import project_view
 from core.views.shared_dns_names import shared_name_problems
 from core.views.status import Status
 
@@ -35,8 +37,13 @@ NOT_AN_AGENT = (*NO_AGENT, Problem.NOT_A_PEER, Problem.HANDSHAKE_TIMEOUT, Proble
 """Failures that a NAT, a firewall or a port scanner causes. Others show an agent that is set up wrongly."""
 
 
-def all_problems(status: Status, facts: FactIndex, more: Iterable[ReportedProblem] = ()) -> list[ReportedProblem]:
-    """Return all problems, including `more`: errors first, then unreachable hosts. O(all facts)."""
+def all_problems(
+    status: Status, facts: FactIndex, more: Iterable[ReportedProblem] = (), *, projects: Projects | None = None
+) -> list[ReportedProblem]:
+    """Return all problems, including `more`: errors first, then unreachable hosts. O(all facts).
+
+    A caller that needs the view of projects itself passes it, so that it is computed once.
+    """
     states = host_states(status, facts)
     reached = {peer: None for peer, state in states.items() if state in (THIS_HOST, CONNECTED)}
     lost: dict[str, str] = {
@@ -45,11 +52,9 @@ def all_problems(status: Status, facts: FactIndex, more: Iterable[ReportedProble
     problems = (
         *_with_unreachable_hosts(list_problems(status), lost),
         *container_findings.unhealthy_containers(facts, reached),
-        *container_findings.split_volumes(facts, reached),
-        *container_findings.differing_replicas(facts, reached),
+        *(projects or project_view(status, facts)).problems,
+        *container_findings.differing_containers(facts, reached),
         *container_findings.unshared_labels(facts),
-        *project_findings.local_bridges(facts, reached),
-        *project_findings.services_in_other_projects(facts, reached, status.config.domain),
         *shared_name_problems(status, facts),
         *more,
     )
@@ -82,7 +87,7 @@ def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
 
 def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
     """Return the suggestions that are no problems. They have the verdict `info`."""
-    notices = (*_connections(status), *_unused_subnets(status), *_unlocked(status))
+    notices = (*_dns_server(status), *_connections(status), *_unused_subnets(status), *_unlocked(status))
     return tuple(notice for notice in notices if notice.verdict == INFO)
 
 
@@ -127,7 +132,8 @@ def _dns_server(status: Status) -> Iterator[ReportedProblem]:
         yield ReportedProblem(ERROR, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
     else:
         advice = f"containers that query {DNS_SERVER} do not depend on the host's addresses"
-        yield ReportedProblem(WARNING, "names", text, advice, code=Problem.DNS_LISTENER)
+        verdict = INFO if status.server.has_only_yielded else WARNING
+        yield ReportedProblem(verdict, "names", text, advice, code=Problem.DNS_LISTENER)
 
 
 def _connections(status: Status) -> Iterator[ReportedProblem]:

@@ -190,25 +190,30 @@ components:
         Networks: *strings
     Service:
       type: object
-      required: [Project, Service, Ready, Total, Completed, Hosts, Networks, Containers]
+      required: [Project, Service, Ready, Total, Completed, Hosts, Networks, Failure, MissingOn, MisplacedOn, CompletedOn, Containers]
       properties:
         Project: {type: string}
         Service: {type: string}
         Ready: {type: integer, description: Replicas that are ready}
-        Total: {type: integer, description: "Replicas, including stopped and unreachable ones"}
+        Total: {type: integer, description: "Replicas, including stopped, unreachable and missing ones"}
         Completed: {type: boolean, description: It is a job that has succeeded}
         Hosts: *strings
         Networks: *strings
+        Failure: {type: string, description: Why it makes its project unhealthy; empty if it does not}
+        MissingOn: {type: array, items: {type: string}, description: "Hosts on which it is placed, but has no container"}
+        MisplacedOn: {type: array, items: {type: string}, description: Hosts on which it runs against the placement}
+        CompletedOn: {type: array, items: {type: string}, description: Hosts that have removed its container after it completed}
         Containers:
           type: array
           items:
             type: object
-            required: [Name, Host, State, HasData]
+            required: [Name, Host, State, HasData, OnNetwork]
             properties:
               Name: {type: string}
               Host: {type: string, description: A nickname}
               State: *state
               HasData: {type: boolean, description: It can write to storage that exists only on its host}
+              OnNetwork: {type: boolean, description: "It uses one of weavenet's networks"}
     Report:
       type: object
       required: [Ready, Version, VersionCheck, Router, Weavenet]

@@ -86,6 +86,15 @@ groups:
           summary: "{{ $labels.instance }}: {{ $value }} alarms"
           description: "Run 'weave status' there: it lists them under 'alarms'."
 
+      # An update takes some minutes to reach all hosts. A project that was stopped on all of them does not count.
+      - alert: WeaveProjectUnhealthy
+        expr: max by (job) (sum by (job, instance) (weave_projects{state=~"down|degraded"})) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} Compose projects do not run as they were placed"
+          description: "Run 'weave ls --projects' on any host, and then 'weave why PROJECT': it names the cause."
+
       - alert: WeaveKernelTrouble
         expr: weave_kernel_troubles > 0
         for: 10m

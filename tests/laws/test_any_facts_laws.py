@@ -68,7 +68,7 @@ from core.facts.types import (
 from core.types import address_of
 from crdt.fact import Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost
-from tests.unit.core.golden.record import CONTAINER, LABELS, LOCAL
+from tests.unit.core.golden.record import CONTAINER, LABELS, LOCAL, PROJECT
 from tests.unit.core.playbook import HIGH, LOW, ME
 
 RANGE = "10.32.0.0/24"
@@ -138,6 +138,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.container_key("c7"), CONTAINER),
         (keys.labels_key("c7"), LABELS),
         (keys.local_container_key("c8"), LOCAL),
+        (keys.project_key("shop"), PROJECT),
         (keys.policy_key("default", "db"), PolicyRecord(1 << 40, POLICY, "anna", 1)),
         (keys.subnet_peer_key(LOW), SubnetPeerRecord("10.0.0.9:6783")),
         (keys.underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),

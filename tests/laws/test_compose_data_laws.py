@@ -18,7 +18,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks
 from adapters.command.compose.runner import Runner
 from adapters.command.compose.situation import Host, Image, Replica, Situation
-from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway
+from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion
 from adapters.command.compose.stored import Contents
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
@@ -27,7 +27,7 @@ from tests.laws.compose_model import ANONYMOUS, NETWORK, ModelHost
 HOSTS = "abc"
 SOURCES = ("shop_data", "/shop/data", "/srv/db", "/etc/letsencrypt", "/shop/app.sqlite", ANONYMOUS)
 PLACED = ("compose.yaml", "weave.yaml", "this host's file")
-CHECKS = (CheckFiles, CheckDriver, PrepareGateway)
+CHECKS = (CheckFiles, CheckDriver, PrepareGateway, RecordVersion)
 """These steps touch nothing that the model has."""
 any_host = st.sampled_from(HOSTS)
 

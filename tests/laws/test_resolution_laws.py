@@ -114,7 +114,7 @@ def responses(host: ConnectedHost) -> Iterator[tuple[str, str, set[str] | None]]
     table, local = Table("weave.local.", 1, 1), LocalContainers()
     local.allocation_range = Subnets((RANGE,))
     for kind, *values in (msgpack.unpackb(message) for effect in host.pushed for message in encode_effect(effect)):
-        for *row, members, reserved_by, needed_by in values[0] if kind == "names" else ():
+        for *row, members, reserved_by, needed_by, _ in values[0] if kind == "names" else ():
             table.set(*row, membership=Membership([Member(*member) for member in members], reserved_by, needed_by))
     clients = [RelayClient.of(settings) for settings in host.relays.values()]
     queriers = {client.name: Querier(client) for client in clients}

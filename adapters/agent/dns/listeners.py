@@ -87,6 +87,8 @@ class Listeners:
         """The addresses that clients query, with host addresses first."""
         self.problem = ""
         """Why the server does not listen on some address; empty if all is well."""
+        self.has_only_yielded = False
+        """Each of those addresses is left to another DNS server."""
 
     def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
         """Adopt the sockets and the network namespace of a previous DNS server process. Raises: OSError."""
@@ -112,12 +114,14 @@ class Listeners:
         hosts, docker = self._hosts, self._docker
         is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
         sockets, addresses, problems = dict[str, socket.socket](), list[SocketAddress](), list[str]()
+        yielded = 0
         for host in (*hosts, *self._fixed):
             queried = bound = (host, DNS_PORT if host in self._fixed else options.port)
             if is_redirected and host in hosts:
                 bound = (host, DNS_SERVER_HOST_PORT)
                 if has_other_server(host, self._inherited_inodes):
                     problems.append(f"{host_port_text(queried)}: Address already in use")
+                    yielded += 1
                     continue
             try:
                 sockets.update(zip(socket_names(bound), self._pair(bound), strict=True))
@@ -127,6 +131,7 @@ class Listeners:
             if host != DNS_NO_RECURSION_ADDRESS:
                 addresses.append(queried)
         self.sockets, self.addresses, self.problem = sockets, tuple(addresses), "; ".join(problems)
+        self.has_only_yielded = 0 < yielded == len(problems)
         if is_serving:
             redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
             # Docker's containers reach any address of the host.

@@ -106,6 +106,7 @@ class DnsServerProcess(AgentPart):
             tuple(map(host_port_text, self._upstreams)),
             "; ".join(filter(None, (self._problem, self._listeners.problem))),
             has_failed=self._problem not in ("", STARTING),
+            has_only_yielded=self._listeners.has_only_yielded and not self._problem,
         )
 
     @property
@@ -327,8 +328,7 @@ def _row(answers: NameAnswers) -> tuple[object, ...]:
     services = [(srv.target, srv.port, srv.priority, srv.weight, srv.ttl_s, srv.rank) for srv in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
     aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
-    members = answers.membership.members
-    claims = answers.reserved_by, answers.needed_by
+    members, *claims = answers.membership
     if answers.is_in_projects:
         # Without records, the name exists only for the clients that `core.dns.resolution` selects members for.
         return answers.key, (), (), (), (), members, *claims

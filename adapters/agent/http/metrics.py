@@ -18,6 +18,7 @@ from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.mesh.transports.transport_selection import TRANSPORTS
 from core.views.problem_list import alarms
+from core.views.projects.types import PROJECT_STATES
 from core.views.status import Status
 
 TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
@@ -43,6 +44,11 @@ HOST_METRICS = {
     "weave_problems": Definition(
         "Number of problems that `weave doctor` gets from the agent. A kind without any has no series.",
         ("check", "kind", "level"),
+    ),
+    "weave_projects": Definition(
+        "Number of Compose projects in the network: `healthy`, `degraded` (with a problem), `down`, or `stopped` "
+        "on all hosts.",
+        ("state",),
     ),
     "weave_kernel_troubles": Definition("Number of kernel objects that could not be configured."),
     "weave_facts": Definition("Number of live facts stored, from all peers."),
@@ -107,10 +113,12 @@ class Metrics:
         self._registry.register(self._collector)
         ProcessCollector(registry=self._registry)
 
-    def text(self, status: Status, problems: Sequence[ReportedProblem], counters: Counters) -> bytes:
-        """Return all metrics in the Prometheus text format."""
+    def text(
+        self, status: Status, problems: Sequence[ReportedProblem], counters: Counters, projects: Sequence[str] = ()
+    ) -> bytes:
+        """Return all metrics in the Prometheus text format. `projects` has the state of each Compose project."""
         self._collector.status, self._collector.counters = status, counters
-        self._collector.problems = problems
+        self._collector.problems, self._collector.projects = problems, projects
         return TRAILING_ZERO.sub(b"", generate_latest(self._registry))
 
 
@@ -133,6 +141,7 @@ class _StatusCollector(Collector):
         self.status: Status | None = None
         """The current status."""
         self.problems: Sequence[ReportedProblem] = ()
+        self.projects: Sequence[str] = ()
         self.counters = Counters()
         """The most recently read counters."""
 
@@ -141,7 +150,8 @@ class _StatusCollector(Collector):
         if status is None:
             # The registry calls `collect` at registration, to discover the metric names.
             return
-        yield from _families(HOST_METRICS, (*_host_samples(status), *_problem_samples(self.problems)))
+        projects = (("weave_projects", (state,), self.projects.count(state)) for state in PROJECT_STATES)
+        yield from _families(HOST_METRICS, (*_host_samples(status), *_problem_samples(self.problems), *projects))
         yield from _families(PEER_METRICS, _peer_samples(status))
         yield from _families(DATAPATH_METRICS, _datapath_samples(self.counters))
         if status.ipam is not None:

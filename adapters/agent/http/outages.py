@@ -1,4 +1,4 @@
-"""Decides whether this host or a Compose project is down, for `/healthz`. The functions are pure.
+"""Decides whether this host is down, for `/healthz`. The functions are pure; `core.views.projects` judges projects.
 
 A host is down only if it cannot do its own work. Another host that fails, or a stranger whose connection it refuses, is
 a problem but no outage; otherwise one fault would alert for every host.
@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from core.containers.index import all_containers, local_containers
 from core.facts.index import FactIndex
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
@@ -17,18 +16,15 @@ from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.ipam.allocation.pending_reasons import STUCK
 from core.kernel.objects import Bridge, BroadcastTree, DnsPort, Identity, NextHop, OverlayFirewall, VxlanPort
-from core.ordered_set import OrderedSet
-from core.views.containers import attached_containers, host_states
 from core.views.membership import is_locked, members_by_peer
-from core.views.projects import ComposeService, compose_services
 from core.views.status import Status
-from core.views.topology_map.container_names import ContainerNames
 
 ATTACH, RESOLVE, FORWARD, JOIN = "attach", "resolve", "forward", "join"
 """What a host may be unable to do. The values are part of the HTTP API."""
 BY_ALARM: dict[str, str] = {
     Problem.JOURNAL_UNWRITABLE: ATTACH,
     Problem.IPAM_NO_QUORUM: ATTACH,
+    Problem.DOCKER_DOWN: ATTACH,
     Problem.DOCKER_PLUGIN_DOWN: ATTACH,
     Problem.DOCKER_PROXY_DOWN: ATTACH,
     Problem.KUBERNETES_CNI: ATTACH,
@@ -78,44 +74,6 @@ def host_health(status: Status, facts: FactIndex, problems: Sequence[ReportedPro
     )
     failures += (*_without_addresses(status), *_rejected(status), *_without_transport(status, facts))
     return Health(dict(reversed(failures)), list(problems))
-
-
-def project_health(status: Status, facts: FactIndex, problems: Sequence[ReportedProblem]) -> dict[str, Health]:
-    """Return the state of each Compose project, with the problems of its services and hosts. O(all facts)."""
-    states = host_states(status, facts)
-    services = compose_services(
-        facts, states, attached_containers(status, facts, states, ContainerNames(status, facts))
-    )
-    projects = {service.project: Health() for service in services}
-    for service in services:
-        if not (service.ready or service.is_completed):
-            replicas = sorted({replica.state for replica in service.replicas})
-            projects[service.project].failures[service.name] = f"no replica is ready: {', '.join(replicas)}"
-    present = {(service.project, service.name.lower()) for service in services}
-    # The state of a service that is on none of our networks is unknown.
-    present.update((local.project, local.service.lower()) for peer, local in local_containers(facts) if peer in states)
-    for peer, _, record in all_containers(facts):
-        for name in record.needs if record.service and record.project in projects and peer in states else ():
-            needed = name.removesuffix(f".{status.config.domain.lower()}")
-            if (record.project, needed) not in present:
-                projects[record.project].failures[needed] = f"it is missing, and {record.service} depends on it"
-    for project, problem in _by_project(problems, services):
-        projects[project].problems.append(problem)
-    return projects
-
-
-def _by_project(
-    problems: Sequence[ReportedProblem], services: Sequence[ComposeService]
-) -> Iterator[tuple[str, ReportedProblem]]:
-    """Pair each problem with the projects whose service, container, network or host it is about."""
-    affected: dict[str, OrderedSet[str]] = {}
-    for service in services:
-        containers = (replica.name for replica in service.replicas)
-        for subject in (f"{service.project}/{service.name}", *containers, *service.networks, *service.peers):
-            affected.setdefault(subject, OrderedSet()).add(service.project)
-    for problem in problems:
-        subject = problem.peer if problem.kind == Problem.PEER_UNREACHABLE else problem.subject
-        yield from ((project, problem) for project in affected.get(subject, ()))
 
 
 def _without_addresses(status: Status) -> Iterator[Failure]:

@@ -18,9 +18,10 @@ from adapters.agent.http.request_scheduling import BackgroundWork, Busy, Shared,
 from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
-from adapters.agent.status_reader import StatusReader
+from adapters.agent.status_reader import Assessment, StatusReader
 from core.health.diagnostic import ReportedProblem
 from core.views.problem_list import list_notices, list_problems
+from core.views.projects.view import project_states
 from core.views.status import Status
 
 if TYPE_CHECKING:
@@ -156,7 +157,9 @@ class StatusRoutes(AgentPart):
 
     async def _show_metrics(self, _request: web.Request) -> web.Response:
         snapshot = await self._status.snapshot()
-        body = self._metrics.text(snapshot.status, await self._problems(snapshot), await self._kernel.counters())
+        problems, projects = await self._assessment(snapshot)
+        states = project_states(projects, problems, snapshot.status.config.peer)
+        body = self._metrics.text(snapshot.status, problems, await self._kernel.counters(), states)
         return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4"})
 
     async def _show_attachments(self, _request: web.Request) -> web.Response:
@@ -183,10 +186,13 @@ class StatusRoutes(AgentPart):
         return web.json_response(text=await snapshot.text(f"troubles/{omitted}", as_json))
 
     async def _problems(self, snapshot: Snapshot) -> list[ReportedProblem]:
-        """Return the problems, which all requests that share a snapshot compute only once."""
+        return (await self._assessment(snapshot)).problems
 
-        async def compute() -> list[ReportedProblem]:
-            return self._status.problems(snapshot.status)
+    async def _assessment(self, snapshot: Snapshot) -> Assessment:
+        """Return what is wrong, which all requests that share a snapshot compute only once."""
+
+        async def compute() -> Assessment:
+            return self._status.assess(snapshot.status)
 
         return await snapshot.once("problems", compute)
 

@@ -41,7 +41,7 @@ class LiveSource:
     def picture(self) -> dict[str, Section]:
         """Compute the topology map. O(all facts)."""
         status = self._status.read()
-        return draw(status, self._replica.facts, self._status.problems(status))
+        return draw(status, self._replica.facts, *self._status.assess(status))
 
     async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:
         """Return the bytes per second, out and in, of each link of this host since the last call; at first nothing."""

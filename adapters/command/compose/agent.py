@@ -6,7 +6,7 @@ import json
 
 from adapters.command.common import send_request_raw
 from adapters.command.compose.situation import Host, Replica
-from adapters.command.host_list import NOT_CONNECTED, fetch_hosts, fetch_projects
+from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts, fetch_projects
 from adapters.shared.agent_client import RouteNotFound
 
 
@@ -15,13 +15,13 @@ def hosts() -> list[Host]:
     return [Host(host["NickName"], host["State"] != NOT_CONNECTED, host["Version"]) for host in fetch_hosts()]
 
 
-def replicas_on_network(project: str, me: str) -> dict[str, list[Replica]]:
-    """Return the containers of a project that other hosts have on our networks, by service."""
+def replicas_with_jobs(project: str, me: str) -> dict[str, list[Replica]]:
+    """Return what dependencies wait for, by service. A job that has completed counts after its container is pruned."""
     return {
         service["Service"]: [
-            Replica(container["Host"], container["Name"], container["State"], bool(container.get("HasData")))
-            for container in service["Containers"]
-            if container["Host"] != me
+            *_containers(service, me),
+            # An older agent does not remember them.
+            *(Replica(host, "", "completed") for host in service.get("CompletedOn", ()) if host != me),
         ]
         for service in fetch_projects()
         if service["Project"] == project
@@ -29,8 +29,8 @@ def replicas_on_network(project: str, me: str) -> dict[str, list[Replica]]:
 
 
 def all_replicas(project: str, me: str) -> dict[str, list[Replica]]:
-    """Return the same, together with those on Docker's own networks."""
-    replicas = replicas_on_network(project, me)
+    """Return the containers of a project that other hosts have on any network, by service."""
+    replicas = {it["Service"]: _containers(it, me) for it in fetch_projects() if it["Project"] == project}
     try:
         containers = json.loads(send_request_raw("GET", "/projects/local"))
     except RouteNotFound:
@@ -40,7 +40,15 @@ def all_replicas(project: str, me: str) -> dict[str, list[Replica]]:
         if container["Project"] != project or container["Host"] == me:
             continue
         known = replicas.setdefault(container["Service"], [])
-        # A container may be on both kinds of networks.
+        # That of a declared project is in both lists.
         if not any((replica.host, replica.name) == (container["Host"], container["Name"]) for replica in known):
             known.append(Replica(container["Host"], container["Name"], container["State"], is_on_network=False))
     return replicas
+
+
+def _containers(service: Item, me: str) -> list[Replica]:
+    return [
+        Replica(it["Host"], it["Name"], it["State"], bool(it.get("HasData")), it.get("OnNetwork", True))
+        for it in service["Containers"]
+        if it["Host"] != me
+    ]

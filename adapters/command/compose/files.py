@@ -19,6 +19,7 @@ from pathlib import Path
 
 from adapters.command.compose import env_file, env_update
 from adapters.command.compose.config import ComposeError, Fields, read_config, to_yaml
+from adapters.command.compose.declaration import digest_of
 from adapters.command.compose.engine import GUARD_VARIABLE, Compose
 from adapters.command.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
 from adapters.command.compose.stored import (
@@ -32,8 +33,10 @@ from adapters.command.compose.stored import (
     parse_stored,
     stored_fields,
 )
+from adapters.shared import declaration_line
 from adapters.shared.atomic_file import Access, atomic_update
 from adapters.shared.command_line import Failure
+from core.containers.description import Declaration
 
 ENV, GUARD, OWN_OVERRIDE = Path(".env"), "compose.override.yml", "compose.override.yaml"
 MAIN_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -72,6 +75,7 @@ class ProjectFiles:
             self._are_default = own == _default_files()
         self.own = _default_files() if self._are_default else own
         """The user's Compose files."""
+        self._main_text = _text(Path(self.own[0]))
         directories = (Path(), Path(os.path.relpath(self.own[0])).parent)
         self._guards = list(dict.fromkeys(path / GUARD for path in directories if ".." not in path.parts))
 
@@ -99,9 +103,13 @@ class ProjectFiles:
         """Return the texts of the two files that follow the user's."""
         stored = replace(contents.stored, default_files=self._are_default)
         host_part = to_yaml({APPLIED_KEY: applied_fields(contents.applied), "services": contents.services})
+        line = ""
+        if contents.declaration is not None:
+            before = _declaration_in(_text(host_file(project)), project)
+            line = declaration_line.encode(replace(contents.declaration, file=before.file, digest=before.digest))
         return {
             SHARED: HEADER + to_yaml({STORED_KEY: stored_fields(stored), "networks": contents.networks}),
-            host_file(project): HEADER + UNFINISHED * is_unfinished + host_part,
+            host_file(project): line + HEADER + UNFINISHED * is_unfinished + host_part,
         }
 
     def save(self, overrides: dict[Path, str]) -> None:
@@ -112,6 +120,14 @@ class ProjectFiles:
         _check_env(text)
         _write({**guards, **overrides})
         _write_env(text)
+
+    def record_version(self, project: str) -> None:
+        """Put the digest of the main Compose file into the declaration. Hosts may each have their own overrides."""
+        text = _text(host_file(project))
+        if (declaration := _declaration_in(text, project)).placement:
+            digest = digest_of(self._main_text.encode(errors="surrogateescape"))
+            line = declaration_line.encode(replace(declaration, file=Path(self.own[0]).name, digest=digest))
+            _write({host_file(project): line + text.partition("\n")[2]})
 
     def remove(self, project: str) -> None:
         """Make Compose read only the user's files."""
@@ -154,6 +170,10 @@ def read_applied(project: str) -> Applied | None:
         return parse_applied(_document(path)[APPLIED_KEY], _document(path, guesses_types=True)[APPLIED_KEY])
     except (ComposeError, KeyError, TypeError, ValueError, AttributeError):
         raise Failure(f"{path} is damaged: delete it, and repeat this command") from None
+
+
+def _declaration_in(text: str, project: str) -> Declaration:
+    return declaration_line.decode(project, text.partition("\n")[0].encode(errors="surrogateescape"))
 
 
 def _read_shared(entries: list[str]) -> tuple[Stored, Fields]:

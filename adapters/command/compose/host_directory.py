@@ -12,8 +12,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from adapters.shared.command_line import Failure, print_stderr, warn
+from core.defaults import COMPOSE_DIRECTORY
 
-HOST_DIRECTORY = Path("/var/lib/weave-compose")
+HOST_DIRECTORY = Path(COMPOSE_DIRECTORY)
 SHARED = Path("weave.yaml")
 """The other part, in the project's directory."""
 

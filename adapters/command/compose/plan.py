@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from adapters.command.compose import data, gateway, host_part, networks, notes
+from adapters.command.compose.declaration import declaration_of
 from adapters.command.compose.dependencies import Need, needs_of, why_unobservable
 from adapters.command.compose.host_directory import SHARED, host_file
 from adapters.command.compose.override import Override, create_command, override_of
@@ -25,6 +26,7 @@ from adapters.command.compose.steps import (
     FetchImages,
     PrepareGateway,
     PullImages,
+    RecordVersion,
     RecreateServices,
     RemoveContainers,
     RemoveFiles,
@@ -132,6 +134,9 @@ def plan_up(project: Project, situation: Situation, request: Request) -> Plan:
         starts += _starts(needs, overrides, request)
     else:
         changes.append(WriteFiles(contents))
+    starts.append(RecordVersion())
+    if wanted and request.waits:
+        starts.append(AwaitServices(wanted, request.timeout_s))
     return Plan(contents, downloads, changes, starts, risks_of(project, contents, found, situation), remarks)
 
 
@@ -215,7 +220,7 @@ def _contents(
     separate_volumes = list(data.parted_volumes(project, placement, situation))
     stored = replace(situation.stored, project=project.name, placement=words, separate_volumes=separate_volumes)
     services = host_part.own_services(project, applied, converted) | host_part.other_services(project, applied)
-    return Contents(stored, applied, converted, services)
+    return Contents(stored, applied, converted, services, declaration_of(project, words, applied, list(converted)))
 
 
 def _rearrangement(project: Project, contents: Contents, situation: Situation) -> _Rearrangement:
@@ -272,8 +277,6 @@ def _fetches(project: Project, needed: Iterable[str], situation: Situation) -> l
 def _starts(needs: Mapping[str, Sequence[Need]], overrides: Sequence[str], request: Request) -> Iterator[Step]:
     if needs:
         yield StartServices(needs, overrides, request.timeout_s)
-    if needs and request.waits:
-        yield AwaitServices(list(needs), request.timeout_s)
 
 
 def _missing(project: Project, here: Collection[str], override: Override, situation: Situation) -> Iterator[str]:

@@ -11,6 +11,7 @@ from typing import assert_never
 from adapters.command.compose import gateway
 from adapters.command.compose.engine import Compose, Daemon
 from adapters.command.compose.files import ProjectFiles
+from adapters.command.compose.host_directory import locked
 from adapters.command.compose.override import NO_IPAM
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.start import Starter, await_services
@@ -21,6 +22,7 @@ from adapters.command.compose.steps import (
     FetchImages,
     PrepareGateway,
     PullImages,
+    RecordVersion,
     RecreateServices,
     RemoveContainers,
     RemoveFiles,
@@ -80,6 +82,9 @@ class Runner:
                 self.compose([*own, *overrides], "up", "--no-start", "--force-recreate", *services)
             case StartServices(needs, overrides, timeout_s):
                 Starter(self.compose, self.daemon, [*own, *overrides], self.project, self.me, needs).run(timeout_s)
+            case RecordVersion():
+                with locked(self.daemon.address):
+                    self.files.record_version(self.project.name)
             case AwaitServices(services, timeout_s):
                 await_services(self.daemon, self.project, services, timeout_s)
             case _:

@@ -35,7 +35,7 @@ class Replica:
     has_data: bool = False
     """Its host has found a writable volume, or a writable directory in the project. It may have other data."""
     is_on_network: bool = True
-    """It uses one of our networks. Otherwise, only a container on a bridge is known to run."""
+    """It uses one of our networks, and not only Docker's own."""
 
 
 Replicas = Mapping[str, Sequence[Replica]]

@@ -57,7 +57,7 @@ class Starter:
         if not any(self.needs.values()):
             return {}
         try:
-            replicas, suffix = agent.replicas_on_network(self.project.name, self.me), ""
+            replicas, suffix = agent.replicas_with_jobs(self.project.name, self.me), ""
         except AgentError as error:
             # The agent may be restarting.
             replicas, suffix = {}, f", which is unknown because {error}"

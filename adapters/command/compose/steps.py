@@ -142,6 +142,14 @@ class StartServices:
 
 
 @dataclass(frozen=True, slots=True)
+class RecordVersion:
+    """Declare that this host has applied the Compose file as this run has read it."""
+
+    def __str__(self) -> str:
+        return "tell the other hosts which version of the Compose file this one has applied"
+
+
+@dataclass(frozen=True, slots=True)
 class AwaitServices:
     """Fail unless services become ready or complete."""
 
@@ -165,5 +173,6 @@ Step = (
     | RemoveNetworks
     | RecreateServices
     | StartServices
+    | RecordVersion
     | AwaitServices
 )

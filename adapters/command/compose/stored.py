@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 
 from adapters.command.compose.config import Fields
 from adapters.command.compose.project import unescaped
+from core.containers.description import Declaration
 
 STORED_KEY, APPLIED_KEY = "x-weave", "x-weave-host"
 Placement = Mapping[str, list[str]]
@@ -78,6 +79,8 @@ class Contents:
     """The overrides in `weave.yaml`."""
     services: Fields
     """The overrides in the host's file."""
+    declaration: Declaration | None = None
+    """The first line of the host's file. The version of the Compose file stays as it is until `RecordVersion`."""
 
 
 def parse_stored(fields: Fields, typed: Fields) -> Stored:

@@ -28,7 +28,7 @@ from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
 from adapters.shared.options.settings import Settings, launch_arguments
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
-from core.defaults import DOCKER_ADDRESS, PROXY_SOCKET
+from core.defaults import COMPOSE_DIRECTORY, DOCKER_ADDRESS, PROXY_SOCKET
 from core.version import VERSION
 
 NAME = "weave"
@@ -203,6 +203,8 @@ def description(
     variables.pop(VARIABLE, None)
     mounts = [_mount(path) for path in sorted(set(_directories(settings, agent_container.docker, root)))]
     mounts.append(_mount(os.path.dirname(resolv_conf), HOST, is_read_only=True))
+    if os.path.isdir(COMPOSE_DIRECTORY):
+        mounts.append(_mount(COMPOSE_DIRECTORY, is_read_only=True))
     if settings.proxy is not None and settings.proxy.tls is not None:
         mounts += [_mount(file, is_read_only=True) for file in settings.proxy.tls if file]
     devices = [{"PathOnHost": TUN, "PathInContainer": TUN, "CgroupPermissions": "rwm"}] if os.path.exists(TUN) else []

@@ -133,6 +133,7 @@ class Describer:
             has_exited_cleanly=container.has_exited_cleanly,
             is_restarting=container.state.is_restarting and state == STOPPED,
             restart_count=container.restart_count,
+            exit_code=container.state.exit_code if state == STOPPED else 0,
             bridges=tuple(
                 sorted(_text(item.name) for item in networks.values() if item.is_bridge and state != STOPPED)
             ),

@@ -20,11 +20,12 @@ from core.health.problems import Problem
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
-from core.views.containers import NOT_CONNECTED, AttachedContainer, attached_containers, host_states
+from core.views.containers import COMPLETED, NOT_CONNECTED, AttachedContainer, attached_containers, host_states
 from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
 from core.views.problem_list import all_problems
-from core.views.projects import ComposeService, compose_services
+from core.views.projects.types import ComposeService, Projects
+from core.views.projects.view import project_view
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
 from core.views.topology_map.networks import subnets_by_network
@@ -40,10 +41,15 @@ SHORT_ID_SIZE = 12
 Items = Iterable[tuple[str, Item]]
 
 
-def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] | None = None) -> dict[str, Section]:
+def draw(
+    status: Status,
+    facts: FactIndex,
+    problems: Iterable[ReportedProblem] | None = None,
+    projects: Projects | None = None,
+) -> dict[str, Section]:
     """Return the snapshot. `facts` holds the facts from which the status was built. O(all facts).
 
-    `problems` is the list of a running agent; by default it is derived from the status and the facts.
+    `problems` and `projects` are those of a running agent; by default they are derived from the status and the facts.
 
     A snapshot has these sections, each of which maps IDs to items:
 
@@ -58,7 +64,7 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
     | `services` | name | `name kind protocol port hosts targets network endpoints trouble at_ms` |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
-    | `projects` | `project service` | `project service ready is_completed peers networks replicas` |
+    | `projects` | `project service` | `project service ready is_completed failure peers networks replicas` |
     | `networks` | name | `name subnets is_named` |
     | `problems` | `kind subject number` | `kind level subject message advice peer order` |
 
@@ -82,7 +88,8 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
     """
     states, names = host_states(status, facts), ContainerNames(status, facts)
     attached = attached_containers(status, facts, states, names)
-    listed = all_problems(status, facts) if problems is None else problems
+    projects = projects or project_view(status, facts)
+    listed = all_problems(status, facts, projects=projects) if problems is None else problems
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
         "peers": _peers(status, facts, states),
@@ -93,7 +100,7 @@ def draw(status: Status, facts: FactIndex, problems: Iterable[ReportedProblem] |
         "services": _services(status),
         "policies": _policies(status),
         "ranges": () if status.ipam is None else _ranges(status.ipam),
-        "projects": _projects(compose_services(facts, states, attached)),
+        "projects": _projects(projects),
         "networks": _networks(attached),
         "problems": _problems(_with_container_name(problem, status.config.peer, names) for problem in listed),
     }
@@ -286,11 +293,8 @@ def _networks(attached: Iterable[AttachedContainer]) -> Items:
         yield name, {"name": name, "subnets": subnets, "is_named": name in named}
 
 
-def _projects(services: Iterable[ComposeService]) -> Items:
-    for service in services:
-        replicas: tuple[Value, ...] = tuple(
-            {"peer": replica.peer, "name": replica.name, "state": replica.state} for replica in service.replicas
-        )
+def _projects(projects: Projects) -> Items:
+    for service in projects.services:
         yield (
             f"{service.project}\t{service.name}",
             {
@@ -298,11 +302,20 @@ def _projects(services: Iterable[ComposeService]) -> Items:
                 "service": service.name,
                 "ready": service.ready,
                 "is_completed": service.is_completed,
-                "peers": service.peers,
+                "failure": projects.by_name[service.project].failures.get(service.name, ""),
+                "peers": service.hosts,
                 "networks": service.networks,
-                "replicas": replicas,
+                "replicas": tuple(_replicas(service)),
             },
         )
+
+
+def _replicas(service: ComposeService) -> Iterator[Value]:
+    for replica in service.replicas:
+        is_misplaced = replica.is_running and replica.peer in service.misplaced_on
+        yield {"peer": replica.peer, "name": replica.name, "state": replica.state, "is_misplaced": is_misplaced}
+    for state, hosts in ((COMPLETED, service.completed_on), ("missing", service.missing_on)):
+        yield from ({"peer": host, "name": "", "state": state, "is_misplaced": False} for host in hosts)
 
 
 def _names(status: Status) -> Iterator[tuple[str, Item]]:

@@ -18,13 +18,15 @@ from core.dns.resolution import Resolution, Rule
 from core.dns.served_names import ServedNames
 from core.dns.zone import Zone
 from core.events import PolicyExplain
+from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
 from core.policy.bypass import network_text, network_towards, remedy
 from core.policy.enforcement import Enforcement
 from core.policy.explain import AmbiguousTarget, parse_port, policy_verdict
 from core.types import Address, Cidr, Instant, PeerName, RequestId, address_of, address_text, is_v4
-from core.views.container_findings import listed, split_volumes
+from core.views.container_findings import listed
 from core.views.containers import container_state, host_states
+from core.views.projects.view import project_view
 from core.views.status import Status
 from core.views.why.known_containers import KnownContainer, known_containers
 from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
@@ -33,6 +35,7 @@ RULE_TEXTS = {
     Rule.PRIVATE: "as a link, or on one of Docker's own networks",
     Rule.GROUP: "within the source's DNS group",
     Rule.PROJECT: "within the source's Compose project",
+    Rule.UNREACHABLE_HOST: "to its last address, because it is placed on a host that is unreachable",
     Rule.NETWORK: "on the source's networks",
     Rule.LOCAL_CONTAINER: "to the container with that name on the source's host",
     Rule.DOMAIN: "in the weave domain",
@@ -205,8 +208,9 @@ class _Connection:
         ):
             yield f"the target belongs to the Compose project {others}, not to {source.project}"
         services = {f"{it.project}/{it.service}" for it in targets}
-        for problem in split_volumes(self._context.facts, {it.peer for it in targets}):
-            yield from (problem.result, problem.advice) if problem.subject in services else ()
+        for problem in project_view(self._status, self._context.facts).problems:
+            if problem.kind == Problem.VOLUME_SPLIT and problem.subject in services:
+                yield from (problem.result, problem.advice)
         if note := next(filter(None, map(readiness_note, paths)), ""):
             yield f"the network is fine, but {note}"
         elif targets:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from core.containers.description import READY
 from core.containers.index import ready_or_all
+from core.dns.placed_names import PlacedNames
 from core.dns.record_owners import RecordOwners
 from core.dns.records import is_in_network
 from core.facts.keys import read_name_key
@@ -56,6 +57,10 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     owners.refresh({})
     states = {fact: owners.of(fact.peer, fact.body).state for fact in hosts}
     shown = ready_or_all((fact, states[fact] == READY) for fact in hosts if not _withheld(evidence, fact.peer))
+    placed = PlacedNames(evidence.past.context)
+    placed.refresh()
+    last_known = [] if shown else [it for it in hosts if owners.is_placed(it.peer, it.body, placed)]
+    shown = shown or last_known
     withheld, is_any_ready = len(hosts) - len(shown), any(states[fact] == READY for fact in shown)
     addresses = dict.fromkeys(address_text(Address(fact.body.address)) for fact in shown)
     headline = f"{name} resolves to {', '.join(addresses) or 'no address'}"
@@ -66,7 +71,12 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
         target = address_text(Address(fact.body.address))
         why = str(fact.body.why) + evidence.heard(fact, fact.body.at_ms)
         text = f"{evidence.of(fact.peer)} registered {target} for {fact.body.container} ({why})"
-        steps += [Step(text, fact.body.at_ms, fact.cited, is_main=True), *_why_withheld(evidence, fact.peer)]
+        steps.append(Step(text, fact.body.at_ms, fact.cited, is_main=True))
+        if fact in last_known:
+            reason = f"served although {evidence.of(fact.peer)} is unreachable, because the service is placed there"
+            steps.append(Step(reason, depth=1, is_main=True))
+            continue
+        steps += _why_withheld(evidence, fact.peer)
         if states[fact] != READY and not _withheld(evidence, fact.peer):
             verdict = "withheld" if is_any_ready else "served, because no container with this name is ready"
             steps.append(Step(f"{verdict}: its container is {states[fact]}", depth=1, is_main=True))

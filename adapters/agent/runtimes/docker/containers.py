@@ -1,27 +1,30 @@
-"""Runs the agent's watcher of Docker, and serves the route on which the plugin reports a starting container."""
+"""Runs the agent's watchers of Docker and of placed projects, and serves the plugin's report of a start."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 
 from aiohttp import web
 
 from adapters.agent.dns.relays import Relays
 from adapters.agent.part import AgentPart, Audience, Route, StartError
+from adapters.agent.runtimes.docker.declaration_files import watch_declarations
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.describer import Describer
 from adapters.shared.docker.networks import DRIVERS, Join
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.jobs import keep_running
 from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from core.defaults import ENDPOINT, IFNAME
-from core.events import ContainersListed
-from core.facts.types import ContainerRecord, LocalContainerRecord
+from core.events import ContainersListed, ProjectsDeclared
+from core.facts.types import ContainerRecord, LocalContainerRecord, ProjectRecord
 from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 from core.policy.workloads import workload_of
@@ -63,6 +66,8 @@ class DockerContainers(AgentPart):
                 self._replica.facts.of(settings.config.peer, kind) for kind in (ContainerRecord, LocalContainerRecord)
             ):
                 self._report(ContainersListed(()))
+            if self._replica.facts.of(settings.config.peer, ProjectRecord):
+                self._report(ProjectsDeclared(()))
             return
         describer = Describer(
             settings.config.domain,
@@ -77,7 +82,8 @@ class DockerContainers(AgentPart):
     async def run(self) -> None:
         """Watch until cancelled."""
         if self._watcher is not None:
-            await self._watcher.run()
+            watch = partial(watch_declarations, self._report)
+            await asyncio.gather(self._watcher.run(), keep_running("reading placed projects", watch))
 
     async def close(self, *, is_final: bool = False) -> None:
         """Cancel pending requests to Docker."""

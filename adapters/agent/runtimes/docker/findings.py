@@ -7,15 +7,14 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
+from adapters.shared.clock import now
+from core.health.problems import Problem
 from core.replica import Replica
-from core.views.container_findings import (
-    differing_replicas,
-    policy_bypasses,
-    split_volumes,
-    unpublished,
-    unshared_labels,
-)
+from core.views.container_findings import differing_containers, policy_bypasses, unpublished, unshared_labels
+from core.views.projects.view import project_view
 
+KINDS = (Problem.VOLUME_SPLIT, Problem.REPLICAS_DIFFER)
+"""The problems of projects that version 0.8 knows."""
 FIELDS = ("verdict", "what", "result", "advice", "code")
 """The `weave` command of version 0.8 rejects other fields."""
 
@@ -33,8 +32,8 @@ class ContainerFindings(AgentPart):
     async def _show(self, _request: web.Request) -> web.Response:
         replica = self._replica
         findings = (
-            *split_volumes(replica.facts, replica.mesh.reached),
-            *differing_replicas(replica.facts, replica.mesh.reached),
+            *(it for it in project_view(replica.describe(now()), replica.facts).problems if it.kind in KINDS),
+            *differing_containers(replica.facts, replica.mesh.reached),
             *policy_bypasses(replica.facts, replica.policy.tables),
             *unpublished(replica.inventory.left_out),
             *unshared_labels(replica.facts),

@@ -7,13 +7,12 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
-from core.containers.description import STOPPED
-from core.containers.index import all_containers
+from adapters.shared.clock import now
 from core.defaults import ENDPOINT
-from core.facts.keys import peer_key
-from core.facts.types import PeerRecord
 from core.policy.workloads import workload_of
 from core.replica import Replica
+from core.views.container_findings import nickname
+from core.views.projects.view import project_view
 
 
 class PluginQueries(AgentPart):
@@ -42,9 +41,8 @@ class PluginQueries(AgentPart):
         replica, hosts = self._replica, {}
         if not replica.mesh.in_sync:
             return web.Response(status=503, text="this host has not caught up with its peers yet\n")
-        for peer, _, record in all_containers(replica.facts):
-            is_unique = record.service and record.has_volume and not record.is_replicated
-            if is_unique and record.state != STOPPED and peer != replica.config.peer:
-                host = replica.facts.get(peer, peer_key(), PeerRecord)
-                hosts[f"{record.project}/{record.service}"] = peer if host is None else host.nickname or peer
+        for project in project_view(replica.describe(now()), replica.facts).by_name.values():
+            for service, peers in project.data_hosts.items():
+                for peer in (peer for peer in peers if peer != replica.config.peer):
+                    hosts[f"{project.name}/{service}"] = nickname(replica.facts, peer)
         return web.json_response(hosts)

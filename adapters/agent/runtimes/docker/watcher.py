@@ -23,6 +23,7 @@ from core.events import (
     ContainerSignalled,
     ContainersListed,
     ContainerStarted,
+    DockerLost,
     Event,
 )
 from core.formats.numbers import whole_number
@@ -61,7 +62,7 @@ class ContainerWatcher(EventWatcher):
         self._networks_lock = asyncio.Lock()
         self._starting: OrderedSet[str] = OrderedSet()
         """The containers whose start the plugin has reported, until its outcome."""
-        self._knows_containers = False
+        self._knows_containers = self._is_loss_reported = False
         self._files_lock = asyncio.Lock()
         self._unreadable: ReportedProblem | None = None
         self._ignored_addresses: dict[str, ReportedProblem] = {}
@@ -69,7 +70,7 @@ class ContainerWatcher(EventWatcher):
     async def look(self) -> None:
         """Read all containers again. Raises: RequestError."""
         containers = await self._docker.existing()
-        self._knows_containers = True
+        self._knows_containers, self._is_loss_reported = True, False
         self._starting.clear()
         self._ignored_addresses.clear()
         self._networks.clear()
@@ -92,6 +93,12 @@ class ContainerWatcher(EventWatcher):
             if event.action != "create":
                 self._starting.discard(container)
             self.begin(self._inspect, container)
+
+    def on_docker_down(self) -> None:
+        """Report the first failure in a row."""
+        if not self._is_loss_reported:
+            self._is_loss_reported = True
+            self._report(DockerLost())
 
     def problems(self) -> list[ReportedProblem]:
         """Return what is wrong with Docker's files, and with the addresses of its containers."""

@@ -302,7 +302,8 @@ export class Details {
     const networks = [...new Set(services.flatMap((item) => item.networks))].sort(inOrder);
     const onHost = (peer) => {
       const replicas = services.flatMap((item) => item.replicas.filter((replica) => replica.peer === peer).map((replica) => [item.service, replica]));
-      return element("li", {}, this.toPeer(peer), firstLines(replicas, ([name, replica]) => [name, " ", stateBadge(replica)], SHOWN_MAX));
+      // A placement may name a host that is not in the network.
+      return element("li", {}, model.section("peers").has(peer) ? this.toPeer(peer) : peer, firstLines(replicas, ([name, replica]) => [name, " ", ...replicaBadges(replica)], SHOWN_MAX));
     };
     const onNetwork = (name) => {
       const members = services.filter((item) => item.networks.includes(name));
@@ -366,6 +367,10 @@ export function badge(text, kind) {
 
 function stateBadge(container) {
   return badge(container.state, containerTone(container));
+}
+
+function replicaBadges(replica) {
+  return [stateBadge(replica), ...(replica.is_misplaced ? [" ", badge("misplaced", "bad")] : [])];
 }
 
 function unencrypted(host) {

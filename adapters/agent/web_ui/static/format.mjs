@@ -88,7 +88,7 @@ export function isReady(container) {
   return container.state === "ready";
 }
 
-const TONES = { ready: "good", completed: "good", unhealthy: "bad", restarting: "bad", unreachable: "bad" };
+const TONES = { ready: "good", completed: "good", unhealthy: "bad", restarting: "bad", unreachable: "bad", missing: "bad" };
 
 // A tone is the class in style.css that marks a state as healthy or as a problem.
 export function containerTone(container) {
@@ -96,11 +96,16 @@ export function containerTone(container) {
 }
 
 export function serviceTone(service) {
-  return service.is_completed || service.ready === service.replicas.length ? "good" : service.ready ? "warn" : "bad";
+  if (service.failure) return "bad";
+  const isWhole = service.is_completed || service.ready === service.replicas.length;
+  return isWhole && !service.replicas.some((replica) => replica.is_misplaced) ? "good" : "warn";
 }
 
 export function readiness(service) {
-  return service.is_completed ? "completed" : `${service.ready}/${service.replicas.length} ready`;
+  const count = service.is_completed ? "completed" : `${service.ready}/${service.replicas.length} ready`;
+  const missing = service.replicas.filter((replica) => replica.state === "missing").length;
+  const misplaced = service.replicas.filter((replica) => replica.is_misplaced).length;
+  return [count, missing && `${missing} missing`, misplaced && `${misplaced} misplaced`].filter(Boolean).join(", ");
 }
 
 // Empty if it is unknown.

@@ -1,7 +1,7 @@
 // The latest topology map from the agent, and indexes derived from it. For the items' fields, see
 // core/views/topology_map/build_snapshot.py.
 
-import { called, inOrder, serviceTone } from "./format.mjs";
+import { called, inOrder } from "./format.mjs";
 
 const EXPOSED = "weave:expose"; // the host's own address in the network, which is no container
 
@@ -83,7 +83,7 @@ export class Model {
     this.byAddress = new Map([...containers].flatMap(([key, item]) => item.addresses.map((address) => [address.split("/")[0], key])));
     this.sections.set("namespaces", namespacesOf(containers, this.servicesOf.keys(), this.host.is_node));
     for (const item of this.section("projects").values()) {
-      if (serviceTone(item) === "bad") this.section("namespaces").get(item.project).problem = `${item.service} has no ready replica`;
+      if (item.failure) this.section("namespaces").get(item.project).problem = `${item.service}: ${item.failure}`;
     }
     this.served = new Map(); // container → `8080/tcp web`
     for (const { name, protocol, endpoints } of this.section("services").values()) {

@@ -89,3 +89,32 @@ def test_manual_stop_or_restart_ends_a_crash_loop(after: str, count: int) -> Non
     assert state(host) == "restarting"
     host.describe("a", after, restart_count=count, **SERVICE)
     assert not is_reported(host)
+
+
+def test_job_that_0_9_0_has_published_as_stopped_is_completed_after_the_upgrade() -> None:
+    host = DockerHost(version="0.9.0")
+    host.describe("a", STOPPED, has_exited_cleanly=True, **SERVICE)
+    assert state(host) == "stopped"
+    upgraded = DockerHost(host)
+    upgraded.happens(ContainersListed(("a",)))
+    upgraded.describe("a", STOPPED, has_exited_cleanly=True, **SERVICE)
+    assert state(upgraded) == "completed"
+
+
+@pytest.mark.parametrize(
+    ("is_watched", "signal", "exit_code", "has_crashed"),
+    [(True, 15, 1, False), (True, 9, 137, False), (True, 0, 137, True), (False, 0, 143, False), (False, 0, 255, True)],
+)
+def test_an_exit_is_a_crash_unless_docker_was_told_to_stop_it(
+    is_watched: bool, signal: int, exit_code: int, has_crashed: bool
+) -> None:
+    host = DockerHost()
+    if is_watched:
+        host.describe("a", exit_code=0, **SERVICE)
+    if signal:
+        host.happens(ContainerSignalled("a", signal))
+    host.describe("a", STOPPED, exit_code=exit_code, **SERVICE)
+    for agent in (host, DockerHost(host)):
+        agent.happens(ContainersListed(("a",)))
+        agent.describe("a", STOPPED, exit_code=exit_code, **SERVICE)
+        assert (agent.record("a").exit_code, agent.record("a").has_crashed) == (exit_code, has_crashed)

@@ -34,6 +34,7 @@ from core.facts.keys import (
     node_key,
     policy_key,
     port_key,
+    project_key,
     purged_key,
     service_key,
     subnet_peer_key,
@@ -61,6 +62,7 @@ from core.facts.types import (
     NodeRecord,
     PolicyRecord,
     PortRecord,
+    ProjectRecord,
     PurgedRecord,
     ServiceRecord,
     SubnetPeerRecord,
@@ -110,6 +112,21 @@ JOINED = JoinedRecord("shop_default", "10.61.220.16/22", True, "")
 GAME = ServiceRecord(
     "game", 2, "export", "udp", 27015, (), ("server:27015",), (), "none", 7, "games", ("server:27015 games",)
 )
+PROJECT = ProjectRecord(
+    "0.11.0",
+    "host1",
+    ("host1=db", "host2"),
+    ("db host1", "web host2"),
+    ("web",),
+    ("db",),
+    ("db",),
+    ("shop_default",),
+    "compose.yaml",
+    "1a2b",
+    7,
+    ("db",),
+    ("db",),
+)
 RARE = (
     EspOffer(7, 0xC0FFEE),
     EspTaken(7),
@@ -152,6 +169,7 @@ def main() -> None:
         put(container_key("c7"), CONTAINER),
         put(labels_key("c7"), LABELS),
         put(local_container_key("c8"), LOCAL),
+        put(project_key("shop"), PROJECT),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(joined_key(JOINED.network), JOINED),

@@ -10,7 +10,10 @@ from core.containers.images import UNNAMED
 from core.facts.index import FactIndex
 from core.facts.keys import container_key, inventory_key, labels_key, peer_key
 from core.facts.types import ContainerRecord, InventoryRecord, LabelsRecord, PeerRecord, put
-from core.views.container_findings import differing_replicas, split_volumes, unhealthy_containers
+from core.views.container_findings import unhealthy_containers
+from core.views.containers import CONNECTED, NOT_CONNECTED
+from core.views.projects import inferred
+from core.views.projects.replicas import service_replicas
 from crdt.fact import Fact, Origin
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.playbook import HIGH, LOW, ME
@@ -31,6 +34,19 @@ def two_hosts(*containers: tuple[ContainerRecord, dict[str, str]]) -> FactIndex:
             Origin(peer, 1), [Fact(seq, item.key, item.kind, item.body) for seq, item in enumerate(changes, 1)]
         )
     return facts
+
+
+def shop_replicas(facts: FactIndex, reached: tuple) -> list:
+    states = {peer: CONNECTED if peer in reached else NOT_CONNECTED for peer in (LOW, HIGH)}
+    return [replica for replica in service_replicas(facts, states, ()) if replica.project == "shop"]
+
+
+def split_volumes(facts: FactIndex, reached: tuple) -> list:
+    return list(inferred.split_volume(facts, [it for it in shop_replicas(facts, reached) if it.has_volume]))
+
+
+def differing_replicas(facts: FactIndex, reached: tuple) -> list:
+    return list(inferred.differing_service(facts, shop_replicas(facts, reached)))
 
 
 @pytest.mark.parametrize(

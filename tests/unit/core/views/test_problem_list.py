@@ -87,6 +87,11 @@ def test_dns_server_problem_is_an_alarm_only_if_its_process_failed(has_failed: b
     assert bool(alarms(status)) == has_failed
 
 
+def test_leaving_port_53_to_another_dns_server_is_only_a_notice() -> None:
+    status = replace(status_with(), server=DnsServerStatus((), (), "why", has_only_yielded=True))
+    assert (list_problems(status), [item.result for item in list_notices(status)]) == ((), ["DNS server: why"])
+
+
 def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
     status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
     assert ["weave import" in item.advice for item in list_problems(status)] == [True]

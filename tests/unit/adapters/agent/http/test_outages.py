@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from adapters.agent.http.outages import Health, host_health, project_health
+from adapters.agent.http.outages import Health, host_health
 from core.events import DialFailed, LinkUp
 from core.facts.keys import container_key, link_key, local_container_key
 from core.facts.types import ContainerRecord, LinkRecord, LocalContainerRecord, gone, put
@@ -20,6 +20,7 @@ from core.membership.lock.status import MembershipStatus, MemberStatus
 from core.mesh.status import ConnectionStatus
 from core.types import HostPort, Instant, LinkId
 from core.views.problem_list import all_problems, list_problems
+from core.views.projects.view import problems_by_project, project_view
 from core.views.status import Status
 from tests.unit.core.playbook import Playbook, config
 from tests.unit.core.views.history import past_of
@@ -101,7 +102,9 @@ def test_link_without_traffic_is_an_outage_only_if_the_neighbour_is_up_and_the_o
 def shop(hosts: Hosts) -> Health:
     past = past_of(hosts)
     status, facts = past.describe(), past.context.facts
-    return project_health(status, facts, all_problems(status, facts))["shop"]
+    projects = project_view(status, facts)
+    problems = problems_by_project(projects, all_problems(status, facts), ANN)
+    return Health(dict(projects.by_name["shop"].failures), problems["shop"])
 
 
 def amend(hosts: Hosts, name: str, **fields: object) -> None:

@@ -13,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.command.compose import files, host_directory
+from adapters.command.compose.declaration import digest_of
 from adapters.command.compose.stored import Applied, Stored
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath
@@ -79,6 +81,22 @@ def test_the_hosts_file_gives_back_what_was_written_and_shows_compose_no_variabl
     expected = plan("a", project, **fields).contents.applied
     assert files.read_applied("shop").data["db"] == replace(expected.data["db"], overruled=[], former_names=[])
     assert "/srv/$$HOME" in host_directory.host_file("shop").read_text()
+
+
+def test_the_version_of_the_file_is_declared_only_once_it_is_recorded() -> None:
+    def declared() -> tuple[str, ...]:
+        (declaration,) = DeclarationFiles(host_directory.HOST_DIRECTORY).read()
+        return declaration.file, declaration.digest, *declaration.words
+
+    found = convert()
+    assert declared() == ("", "", "a=db", "b")
+    found.record_version("shop")
+    Path("compose.yaml").write_text("services: {}")
+    found = convert("a")
+    assert declared() == ("compose.yaml", digest_of(b""), "a")
+    found.record_version("shop")
+    assert declared() == ("compose.yaml", digest_of(b"services: {}"), "a")
+    assert files.read_applied("shop").host == "a"
 
 
 @pytest.mark.parametrize("has_second_name", [False, True])

@@ -16,6 +16,7 @@ from adapters.command.compose.steps import (
     FetchImages,
     PrepareGateway,
     PullImages,
+    RecordVersion,
     RecreateServices,
     RemoveContainers,
     RemoveNetworks,
@@ -112,6 +113,7 @@ def test_a_conversion_checks_everything_first_and_blocks_compose_until_it_is_don
         RecreateServices(["db"], overrides),
         WriteFiles(result.contents),
         StartServices({"db": []}, overrides, 300),
+        RecordVersion(),
     ]
     assert all(str(step)[0].islower() for step in result.steps)
 
@@ -119,13 +121,13 @@ def test_a_conversion_checks_everything_first_and_blocks_compose_until_it_is_don
 @pytest.mark.parametrize("files", [after("a=db b"), after_0_10("a=db b")])
 def test_a_repeated_command_touches_no_container_and_has_nothing_to_say(files: dict) -> None:
     result = plan("", **here(), **CONVERTED, **IMAGES, **files)
-    assert list(map(type, result.steps)) == [CheckFiles, PrepareGateway, WriteFiles, StartServices]
+    assert list(map(type, result.steps)) == [CheckFiles, PrepareGateway, WriteFiles, StartServices, RecordVersion]
     assert (result.notes, result.risks) == ([], [])
 
 
 def test_no_start_only_writes_the_files() -> None:
     result = plan("b=web a", shop(db={}), {"starts": False, "keeps_addresses": False}, **BRIDGE, **here("web"))
-    assert list(map(type, result.steps)) == [CheckFiles, CheckDriver, PrepareGateway, WriteFiles]
+    assert list(map(type, result.steps)) == [CheckFiles, CheckDriver, PrepareGateway, WriteFiles, RecordVersion]
     assert "db" not in result.contents.services
     assert "Compose 2.27.1" in result.notes[-2]
     assert "to convert shop_default" in result.notes[-1]

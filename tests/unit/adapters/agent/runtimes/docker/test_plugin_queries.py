@@ -35,7 +35,9 @@ def test_only_running_services_of_other_hosts_whose_data_must_be_unique_are_list
     host.describe("old", STOPPED, is_member=True, project="shop", service="old", has_volume=True)
     assert keys(host.replica, "data-elsewhere") == []
     mesh = SimpleNamespace(in_sync=False)
-    other = SimpleNamespace(facts=host.replica.facts, config=SimpleNamespace(peer=HIGH), mesh=mesh)
+    other = SimpleNamespace(
+        facts=host.replica.facts, config=SimpleNamespace(peer=HIGH), mesh=mesh, describe=host.replica.describe
+    )
     assert keys(other, "data-elsewhere") == 503
     mesh.in_sync = True
     assert keys(other, "data-elsewhere") == ["shop/db"]

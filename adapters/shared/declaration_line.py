@@ -1,0 +1,51 @@
+"""Encodes the declaration that `weave compose-up` leaves for the agent, in the first line of the host's file.
+
+It is a comment with JSON, so it changes atomically with what Compose obeys, and the agent needs no YAML parser.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict
+
+from core.containers.description import Declaration
+
+MARK = "# For the agent: "
+LINE_SIZE_MAX = 64 * 1024
+"""In bytes. Far less fits into a fact."""
+TEXTS = ("host", "file", "digest")
+LISTS = ("words", "placement", "optional", "jobs", "with_data", "networks")
+
+
+def encode(declaration: Declaration) -> str:
+    """Return the line, with its newline. JSON escapes all that YAML takes for the end of a line."""
+    fields = asdict(declaration)
+    return f"{MARK}{json.dumps({key: fields[key] for key in (*TEXTS, *LISTS)})}\n"
+
+
+def decode(project: str, line: bytes) -> Declaration:
+    """Parse the first line of a project's file. Without a placement or an error, 0.10.0 has written the file."""
+    if not line.startswith(MARK.encode()):
+        return Declaration(project)
+    if len(line) > LINE_SIZE_MAX:
+        return Declaration(project, error="is too large")
+    try:
+        fields = json.loads(line.removeprefix(MARK.encode()))
+        texts = {key: _text(fields[key]) for key in TEXTS}
+        lists = {key: tuple(map(_text, _list(fields[key]))) for key in LISTS}
+    except (KeyError, TypeError, ValueError, RecursionError):
+        return Declaration(project, error="is damaged")
+    return Declaration(project, **texts, **lists)  # type: ignore[arg-type]  # the keys decide the types
+
+
+def _text(value: object) -> str:
+    """Raises: TypeError, or ValueError for a lone surrogate."""
+    if not isinstance(value, str):
+        raise TypeError
+    return value.encode().decode()
+
+
+def _list(value: object) -> list[object]:
+    if not isinstance(value, list):
+        raise TypeError
+    return value

@@ -1,0 +1,136 @@
+"""Publishes what `weave compose-up` has applied on this host, with what only this host knows about those projects.
+
+That is which jobs have completed, because `docker system prune` removes their containers, and which services have a
+container that a limit keeps unpublished, so that no host takes those for missing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from core.component import Component
+from core.containers.description import UNKNOWN, Declaration
+from core.containers.inventory import EVICT_BELOW_SIZE, Inventory
+from core.containers.tracker import Container, Tracker
+from core.context import Context
+from core.defaults import COMPOSE_DIRECTORY
+from core.events import ProjectsDeclared
+from core.facts.keys import project_key, read_project_key
+from core.facts.types import ProjectRecord, gone, put
+from core.health.diagnostic import ReportedProblem, warning
+from core.health.problems import Problem
+from crdt.fact import FACT_BODY_SIZE_MAX, size_of
+
+RECORD_SIZE_MAX = FACT_BODY_SIZE_MAX // 2
+"""Of a declaration alone. Each of the two lists that the agent adds is shorter than its placement."""
+
+
+class Declarations(Component):
+    """Maintains this host's `ProjectRecord`s. They last until the files have been read again."""
+
+    def __init__(self, context: Context, tracker: Tracker, inventory: Inventory) -> None:
+        self._context = context
+        self._tracker = tracker
+        self._inventory = inventory
+        self._published = {read_project_key(key): record for key, record in context.facts.of(context.me, ProjectRecord)}
+        self._wanted = dict(self._published)
+        """It differs from what is published while the stream has no room."""
+        self._lacks_room = self._has_left = False
+        self._errors: dict[str, str] = {}
+        """Why the declaration of a project is not published."""
+        self._unpublished: dict[str, tuple[str, str]] = {}
+        """The project and the service of each container that has no fact, by its ID."""
+
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the projects whose declarations other hosts do not get."""
+        no_room = (name for name, record in self._wanted.items() if self._published.get(name) != record)
+        for name, why in (dict.fromkeys(no_room, "does not fit among this host's records") | self._errors).items():
+            path = f"{COMPOSE_DIRECTORY}/{name}.yaml"
+            result = f"the placement in {path} {why}, so the Compose project {name} is not checked against it here"
+            advice = "run 'weave compose-up' in the project's directory; if that is gone for good, delete the file"
+            yield warning(Problem.DECLARATION_UNUSABLE, "projects", result, advice, subject=name)
+
+    def declared(self, event: ProjectsDeclared) -> None:
+        """Replace all declarations."""
+        if self._has_left:
+            return
+        self._errors = {item.project: item.error for item in event.projects if item.error}
+        before, self._wanted = self._wanted, {}
+        for item in event.projects:
+            self._wanted[item.project] = self._record(item, before.get(item.project))
+        self._write()
+        # Their containers take precedence from now on, and a job may have completed before.
+        self._tracker.revisit_projects(self._wanted)
+
+    def clear(self) -> None:
+        """Withdraw all declarations before this host is reset."""
+        self.declared(ProjectsDeclared(()))
+        self._has_left = True
+
+    def facts_changed(self) -> None:
+        """Follow the containers that have changed, after the inventory has published them."""
+        if not self._wanted:
+            self._unpublished.clear()
+            return
+        for ident in self._inventory.changed:
+            self._unpublished.pop(ident, None)
+            if container := self._tracker.containers.get(ident):
+                self._follow(ident, container)
+        # Until Docker has described all containers, the lists of the previous agent are the better ones.
+        if self._inventory.changed and self._tracker.is_complete:
+            self._list_unpublished()
+        if self._inventory.changed or self._lacks_room:
+            self._write()
+
+    def _record(self, item: Declaration, before: ProjectRecord | None) -> ProjectRecord:
+        version = self._context.config.version
+        record = ProjectRecord(
+            *(version, item.host, item.words, item.placement, item.optional, item.jobs, item.with_data, item.networks),
+            *(item.file, item.digest, item.applied_ms),
+        )
+        if size_of(put(project_key(item.project), record)) > RECORD_SIZE_MAX:
+            self._errors[item.project], record = "is too large", ProjectRecord(version)
+        if before is None:
+            return record
+        completed = (job for job in before.completed if not record.placement or f"{job} {item.host}" in item.placement)
+        return replace(record, completed=tuple(completed), unpublished=before.unpublished)
+
+    def _follow(self, ident: str, container: Container) -> None:
+        description = container.description
+        if description is None or description.state == UNKNOWN or not description.service:
+            return
+        project, service = description.project, description.service
+        if (record := self._wanted.get(project)) is None:
+            return
+        if not self._inventory.is_published(ident):
+            self._unpublished[ident] = project, service
+        # Nothing shows how a container has ended that this agent did not watch, unless it is known to be a job.
+        is_job = service in record.jobs or service in record.completed
+        has_completed = container.runs.has_succeeded or (is_job and description.has_exited_cleanly)
+        others = [job for job in record.completed if job != service]
+        self._wanted[project] = replace(
+            record, completed=tuple(sorted([*others, service] if has_completed else others))
+        )
+
+    def _list_unpublished(self) -> None:
+        for project, record in self._wanted.items():
+            services = tuple(sorted({service for name, service in self._unpublished.values() if name == project}))
+            if services != record.unpublished:
+                self._wanted[project] = replace(record, unpublished=services)
+
+    def _write(self) -> None:
+        context = self._context
+        for name in [name for name in self._published if name not in self._wanted]:
+            del self._published[name]
+            context.write(gone(project_key(name), ProjectRecord))
+        for name, record in self._wanted.items():
+            if record == self._published.get(name):
+                continue
+            change = put(project_key(name), record)
+            # A record that exists may still say that there is no room for a container.
+            room = context.room if name in self._published else min(context.room, context.size_left - EVICT_BELOW_SIZE)
+            if size_of(change) <= min(room, FACT_BODY_SIZE_MAX):
+                self._published[name] = record
+                context.write(change)
+        self._lacks_room = self._wanted != self._published

@@ -1,0 +1,51 @@
+"""Decides whose names stay resolvable while their host is unreachable. `core.dns.zone` calls it.
+
+A proxy that starts while a home line is down must not be told that its upstream does not exist. That is safe only for a
+service that this host's own declaration places on the unreachable host: after a forced move, no write may reach the
+abandoned database when its host returns.
+"""
+
+from __future__ import annotations
+
+from core.containers.declared import hosts_by_name, placed_pairs, project_records
+from core.context import Context
+from core.facts.removed_peers import removed_peers
+from core.facts.types import LinkRecord, PeerRecord, ProjectRecord, RetiredRecord
+from core.types import PeerName
+
+
+class PlacedNames:
+    """The services that this host's declarations place on other members."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._inputs: object = None
+        self._placed: frozenset[tuple[PeerName, str, str]] = frozenset()
+
+    def includes(self, peer: PeerName, project: str, service: str) -> bool:
+        """Return whether a service is placed on a member."""
+        return (peer, project, service) in self._placed
+
+    def refresh(self) -> list[PeerName]:
+        """Process changed facts; return the hosts for which the answer has changed."""
+        context, facts = self._context, self._context.facts
+        if not self._placed and not facts.has(ProjectRecord):
+            return []
+        # A removed host that returns publishes its links again.
+        links = facts.version(LinkRecord) if facts.has(RetiredRecord) else ()
+        inputs = facts.version(ProjectRecord, PeerRecord, RetiredRecord), links, context.excluded
+        if inputs == self._inputs:
+            return []
+        before, self._inputs, self._placed = self._placed, inputs, self._read()
+        return sorted({peer for peer, _, _ in sorted(before ^ self._placed)})
+
+    def _read(self) -> frozenset[tuple[PeerName, str, str]]:
+        context, facts = self._context, self._context.facts
+        gone = (*removed_peers(context), *context.excluded)
+        members = [peer for peer in facts.peers() if peer not in gone]
+        placed = []
+        for project, records in project_records(facts, frozenset(members)).items():
+            if own := records.get(context.me):
+                peers = hosts_by_name(facts, records, members)
+                placed += [(peers[host], project, service) for service, host in placed_pairs(own) if host in peers]
+        return frozenset(placed)

@@ -1,0 +1,138 @@
+"""Decides where the services of one project belong, from what each host has declared.
+
+No declaration wins, so there are no clocks or counters:
+
+- A host's word about itself counts.
+- The others' word counts for a host that has said nothing, and for a service that each host leaves to another.
+- Two declarations concern each other only if one names the other's host. People keep a separate `~/traefik` on each.
+- A host that cannot declare is not judged: it runs 0.10.0, or 0.10.0 has written its file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from core.containers.declared import hosts_by_name, placed_pairs
+from core.facts.index import FactIndex
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord, ProjectRecord
+from core.formats.versions import version_numbers
+from core.types import PeerName
+
+FIRST_VERSION = (0, 11, 0)
+"""The first whose agent publishes declarations."""
+Place = tuple[str, str]
+"""A service and its host. That is a peer name, or the nickname of a host that is not in the network."""
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """One host's declaration, with its nicknames resolved."""
+
+    peer: PeerName
+    record: ProjectRecord
+    places: frozenset[Place]
+    services: frozenset[str]
+    named: frozenset[str]
+    """All hosts of its arguments, including those without a service."""
+
+    def concerns(self, other: Declaration) -> bool:
+        """Return whether both are about one project, and not about two with the same name."""
+        return other.peer in self.named or self.peer in other.named or other is self
+
+
+class Placements:
+    """The declarations about one project name."""
+
+    def __init__(self, facts: FactIndex, records: Mapping[PeerName, ProjectRecord], hosts: Sequence[PeerName]) -> None:
+        """`hosts` are those that have not been removed, the reachable ones first."""
+        self._facts = facts
+        self.records = records
+        """By host, including those that say only that their file has no declaration."""
+        peers = hosts_by_name(facts, records, hosts)
+        every = [_resolved(peer, record, peers) for peer, record in records.items() if record.placement]
+        self.declarations = {it.peer: it for it in every if not _is_bystander(it, every)}
+
+    def expected(self) -> list[Place]:
+        """Return each service with each host that must have it, sorted."""
+        return sorted({place for it in self.declarations.values() for place in self._expected_by(it)})
+
+    def is_judged(self, host: str) -> bool:
+        """Return whether the absence of a container on a host means that it is missing."""
+        peer = PeerName(host)
+        if peer in self.records:
+            return bool(self.records[peer].placement)
+        record = self._facts.get(peer, peer_key(), PeerRecord)
+        return record is None or version_numbers(record.version) >= FIRST_VERSION
+
+    def is_named(self, peer: PeerName) -> bool:
+        """Return whether a host belongs to the project by any declaration."""
+        return peer in self.records or any(peer in it.named for it in self.declarations.values())
+
+    def is_misplaced(self, service: str, peer: PeerName) -> bool:
+        """Return whether a host's own declaration, or else everybody else's, does not place a service there."""
+        if peer in self.declarations:
+            return (service, peer) not in self.declarations[peer].places
+        return self.is_judged(peer) and not any((service, peer) in it.places for it in self.declarations.values())
+
+    def is_required(self, service: str) -> bool:
+        """Return whether any host expects a service to run."""
+        return any(service in it.services and service not in it.record.optional for it in self.declarations.values())
+
+    def is_placed(self, service: str) -> bool:
+        """Return whether any declaration knows a service."""
+        return any(service in it.services for it in self.declarations.values())
+
+    def has_data(self, service: str) -> bool:
+        """Return whether `weave compose-up` has found data for a service on any host."""
+        return any(service in it.record.with_data for it in self.declarations.values())
+
+    def are_together(self, service: str, peers: Collection[PeerName]) -> bool:
+        """Return whether one declaration places a service on all these hosts."""
+        return any(all((service, peer) in it.places for peer in peers) for it in self.declarations.values())
+
+    def are_separate(self, peers: Collection[PeerName]) -> bool:
+        """Return whether each of these hosts has placed a project of its own under this name."""
+        own = [self.declarations[peer] for peer in peers if peer in self.declarations]
+        return len(own) == len(peers) and not any(it.concerns(other) for it in own for other in own if it is not other)
+
+    def networks(self) -> frozenset[str]:
+        """Return the project's own networks that span hosts."""
+        return frozenset(name for it in self.declarations.values() for name in it.record.networks)
+
+    def for_host(self, host: str) -> Declaration:
+        """Return the declaration whose arguments to advise on a host: the latest that concerns it, by its own clock."""
+        every = list(self.declarations.values())
+        own = self.declarations.get(PeerName(host))
+        relevant = [it for it in every if host in it.named or (own is not None and it.concerns(own))]
+        return max(relevant or every, key=lambda it: (it.record.applied_ms, it.peer))
+
+    def _expected_by(self, declaration: Declaration) -> Iterator[Place]:
+        related = [other for other in self.declarations.values() if declaration.concerns(other)]
+        for service, host in sorted(declaration.places):
+            if service in declaration.record.optional:
+                continue
+            if host == declaration.peer:
+                yield service, host
+            # A service that only some know is either new or removed, and no host can tell which.
+            elif all(service in other.services for other in related):
+                is_taken = any((service, other.peer) in other.places for other in related)
+                if host not in self.declarations or not is_taken:
+                    yield service, host
+
+
+def _resolved(peer: PeerName, record: ProjectRecord, peers: Mapping[str, PeerName]) -> Declaration:
+    def host_of(name: str) -> str:
+        return peer if name == record.host else peers.get(name, name)
+
+    places = frozenset((service, host_of(name)) for service, name in placed_pairs(record))
+    named = frozenset(host_of(word.partition("=")[0]) for word in record.words)
+    return Declaration(peer, record, places, frozenset(service for service, _ in placed_pairs(record)), named)
+
+
+def _is_bystander(declaration: Declaration, every: Sequence[Declaration]) -> bool:
+    """A host on which nobody places a service need not keep up with the others."""
+    related = [other for other in every if declaration.concerns(other)]
+    used = {host for other in related for _, host in sorted(other.places)}
+    return declaration.peer not in used and any(other.peer in used for other in related)

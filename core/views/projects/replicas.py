@@ -1,0 +1,111 @@
+"""Lists the containers of Compose services on all hosts, whether or not they are on our networks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+
+from core.containers.description import READY, STARTING, STOPPED, UNKNOWN
+from core.containers.index import all_containers, is_docker_down, local_containers
+from core.defaults import DOCKER_NETWORK, IFNAME
+from core.facts.index import FactIndex
+from core.facts.keys import attachment_key
+from core.facts.types import AttachmentRecord, ContainerRecord, LocalContainerRecord
+from core.types import PeerName
+from core.views.containers import COMPLETED, CONNECTED, RESTARTING, THIS_HOST, UNREACHABLE, container_state, network_of
+
+HostStates = Mapping[PeerName, str]
+"""From `core.views.containers.host_states`."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceReplica:
+    """One container of a Compose service. It may be stopped."""
+
+    peer: PeerName
+    ident: str
+    """Its ID, if it has a `record`."""
+    name: str
+    project: str
+    service: str
+    state: str
+    """As `weave ls` shows it; `UNKNOWN` for a container on Docker's own networks of a host with 0.10.0."""
+    is_running: bool
+    """When its host last reported, it ran or was about to restart."""
+    has_volume: bool
+    exit_code: int
+    has_crashed: bool
+    record: ContainerRecord | None = None
+    """None unless it is, or was, on our networks."""
+    networks: tuple[str, ...] = ()
+    """Those of our networks that it is on now."""
+    bridges: tuple[str, ...] = ()
+    """The user-defined bridges that it is on now."""
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether it runs on a host that this one reaches."""
+        return self.is_running and self.state != UNREACHABLE
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether its label says that it is meant to run on several hosts."""
+        return self.record is not None and self.record.is_replicated
+
+
+def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[str]) -> Iterator[ServiceReplica]:
+    """Yield the replicas on the hosts that have not been removed. `waiting` are local interfaces that are not up."""
+    local = {(peer, record.name): record for peer, record in local_containers(facts) if peer in states}
+    members = [item for item in all_containers(facts) if item[0] in states]
+    network_at = {
+        (peer, cidr): network_of(attachment, record)
+        for peer, _, record in members
+        for holder in record.holders
+        if (attachment := facts.get(peer, attachment_key(holder, IFNAME), AttachmentRecord))
+        for cidr in attachment.addresses
+    }
+    for peer, ident, record in members:
+        beside = local.pop((peer, record.name), None)
+        if not (record.project and record.service):
+            continue
+        state = container_state(record, states[peer])
+        if state == READY and states[peer] == THIS_HOST and any(holder in waiting for holder in record.holders):
+            state = STARTING
+        # A sidecar has the addresses of another container.
+        cidrs = record.addresses or tuple(text.rpartition(" ")[2] for text in record.networks)
+        yield ServiceReplica(
+            *(peer, ident, record.name, record.project, record.service, state),
+            is_running=record.state != STOPPED or record.is_crash_looping,
+            has_volume=record.has_volume,
+            exit_code=record.exit_code,
+            has_crashed=record.has_crashed,
+            record=record,
+            networks=tuple(sorted({network_at.get((peer, cidr), DOCKER_NETWORK) for cidr in cidrs})),
+            bridges=() if beside is None else beside.bridges,
+        )
+    for (peer, _), other in local.items():
+        if other.project and other.service:
+            yield _off_network(peer, other, is_current=is_reached(states, peer) and not is_docker_down(facts, peer))
+
+
+def is_reached(states: HostStates, peer: PeerName) -> bool:
+    """Return whether a host is this one, or connected to it."""
+    return states.get(peer) in (THIS_HOST, CONNECTED)
+
+
+def _off_network(peer: PeerName, record: LocalContainerRecord, *, is_current: bool) -> ServiceReplica:
+    """Only Docker shows the state of such a container, because it has no attachment that would end with it."""
+    is_running = record.state not in (STOPPED, UNKNOWN) or bool(record.bridges) or record.is_crash_looping
+    state = RESTARTING if record.is_crash_looping else record.state
+    if record.has_succeeded:
+        state = COMPLETED
+    elif state != UNKNOWN and not is_current:
+        state = UNREACHABLE
+    return ServiceReplica(
+        *(peer, "", record.name, record.project, record.service, state),
+        is_running=is_running,
+        has_volume=record.has_volume,
+        exit_code=record.exit_code,
+        has_crashed=record.has_crashed,
+        bridges=record.bridges,
+    )

@@ -1,0 +1,235 @@
+"""Decides the state of every Compose project. All that reports on projects presents this view, and adds nothing.
+
+    replicas.py ────┐   with a declaration: declared_project.py ─┐
+                    ├─▶                                          ├─▶ types.Projects
+    placements.py ──┘   without one:        inferred.py ─────────┘
+
+A project is down if a service that it needs has no ready replica, has unintended copies of its data, or is cut off on a
+bridge. Whatever else differs from its placement is a warning, unless the user has stopped it on all hosts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from core.containers.declared import project_records
+from core.containers.description import STOPPED
+from core.containers.index import is_docker_down
+from core.facts.index import FactIndex
+from core.health.diagnostic import ReportedProblem, warning
+from core.health.problems import Problem
+from core.ordered_set import OrderedSet
+from core.types import PeerName
+from core.views.container_findings import hosts_text, listed, nickname
+from core.views.containers import COMPLETED, RESTARTING, THIS_HOST, host_states, waiting_holders
+from core.views.projects import inferred
+from core.views.projects.declared_project import CHECK, DeclaredProject, with_outcome
+from core.views.projects.inferred import Replicas
+from core.views.projects.placements import Placements
+from core.views.projects.replicas import HostStates, ServiceReplica, is_reached, service_replicas
+from core.views.projects.types import (
+    DEGRADED,
+    DOWN,
+    HEALTHY,
+    STOPPED_BY_USER,
+    ComposeProject,
+    ComposeService,
+    Projects,
+)
+from core.views.status import Status
+
+
+def project_view(status: Status, facts: FactIndex) -> Projects:
+    """Return all projects. O(containers)."""
+    states = host_states(status, facts)
+    hosts = sorted(states, key=lambda peer: not is_reached(states, peer))
+    records = project_records(facts, states)
+    replicas = list(service_replicas(facts, states, waiting_holders(status)))
+    grouped: dict[str, dict[str, list[ServiceReplica]]] = {}
+    for replica in replicas:
+        grouped.setdefault(replica.project, {}).setdefault(replica.service, []).append(replica)
+    running_in = _projects_by_service(replicas)
+
+    projects, problems, declared_networks = {}, list[ReportedProblem](), OrderedSet[str]()
+    for name, own in sorted(grouped.items()):
+        placements = Placements(facts, records.get(name, {}), hosts)
+        declared_networks.add_all(sorted(placements.networks()))
+        judge = _Judge(facts, states, name, own, placements, status.config.domain)
+        if judge.services:
+            found = list(judge.problems(running_in))
+            projects[name] = judge.project(found)
+            problems += found
+    problems += inferred.local_bridges(facts, states, replicas, declared_networks)
+    return Projects(projects, [*_without_docker(facts, states, projects), *problems])
+
+
+def problems_by_project(
+    projects: Projects, problems: Sequence[ReportedProblem], me: PeerName
+) -> dict[str, list[ReportedProblem]]:
+    """Return those of all problems that are about each project, or its services, containers, networks or hosts."""
+    affected: dict[str, OrderedSet[str]] = {}
+    for service in projects.services:
+        containers = (replica.name for replica in service.replicas)
+        subjects = (
+            service.project,
+            f"{service.project}/{service.name}",
+            *containers,
+            *service.networks,
+            *service.hosts,
+        )
+        for subject in subjects:
+            affected.setdefault(subject, OrderedSet()).add(service.project)
+    by_project: dict[str, list[ReportedProblem]] = {name: [] for name in projects.by_name}
+    for problem in problems:
+        is_about_host = problem.kind in (Problem.PEER_UNREACHABLE, Problem.DOCKER_DOWN)
+        for name in affected.get(problem.peer or me if is_about_host else problem.subject, ()):
+            by_project[name].append(problem)
+    return by_project
+
+
+def project_states(projects: Projects, problems: Sequence[ReportedProblem], me: PeerName) -> list[str]:
+    """Return the state of each project, given all problems."""
+    by_project, states = problems_by_project(projects, problems, me), []
+    for name, project in projects.by_name.items():
+        if project.failures:
+            states.append(STOPPED_BY_USER if project.is_stopped else DOWN)
+        else:
+            states.append(DEGRADED if by_project[name] else HEALTHY)
+    return states
+
+
+class _Judge:
+    """Judges one project, by its declarations if it has any."""
+
+    def __init__(
+        self, facts: FactIndex, states: HostStates, name: str, replicas: Replicas, placements: Placements, domain: str
+    ) -> None:
+        self._facts, self._states, self._name, self._placements = facts, states, name, placements
+        self._declared = DeclaredProject(facts, states, name, placements) if placements.declarations else None
+        self._replicas = {
+            service: [with_outcome(it, placements) for it in own if self._declared is None or self._declared.owns(it)]
+            for service, own in replicas.items()
+        }
+        self.services = self._list_services()
+        self._missing = self._missing_dependencies(domain)
+        hosts = (PeerName(host) for service in self.services for host in service.hosts)
+        self._without_docker = [peer for peer in dict.fromkeys(hosts) if is_docker_down(facts, peer)]
+        shown = (replica for service in self.services for replica in service.replicas)
+        self._is_stopped = not self._without_docker and not any(it.is_running or it.has_crashed for it in shown)
+
+    def problems(self, running_in: Mapping[str, OrderedSet[str]]) -> Iterator[ReportedProblem]:
+        """Yield the project's problems, given the projects in which each service runs."""
+        if self._declared is not None and not self._is_stopped:
+            yield from self._declared.problems(self.services)
+        for service in (service for service in self.services if not self._is_separate(service)):
+            yield from inferred.split_volume(self._facts, self._with_sole_data(service))
+            yield from inferred.differing_service(self._facts, service.replicas)
+        for needed in self._missing:
+            if needed in running_in:
+                yield inferred.service_in_other_project(self._name, needed, running_in[needed])
+
+    def project(self, problems: Sequence[ReportedProblem]) -> ComposeProject:
+        """Return the result."""
+        failures = {service.name: text for service in self.services if (text := self._failure(service))}
+        failures |= {name: f"it is missing, and {by} depends on it" for name, by in self._missing.items()}
+        failing = [service for service in self.services if service.name in failures]
+        causes = (
+            *self._root_causes(failing),
+            *(problem.result for problem in problems),
+            *(f"{name}: {text}" for name, text in failures.items()),
+        )
+        data_hosts = {
+            service.name: tuple(it.peer for it in self._with_sole_data(service) if it.is_running and it.record)
+            for service in self.services
+            if not self._is_separate(service)
+        }
+        return ComposeProject(self._name, tuple(self.services), failures, causes, self._is_stopped, data_hosts)
+
+    def _list_services(self) -> list[ComposeService]:
+        if self._declared is not None:
+            has_containers = any(self._replicas.values())
+            return self._declared.services(self._replicas) if has_containers else []
+        # Without a placement, nothing says that a service on none of our networks belongs to the same application.
+        members = {name: tuple(it for it in own if it.record) for name, own in sorted(self._replicas.items())}
+        return [ComposeService(self._name, name, own) for name, own in members.items() if own]
+
+    def _missing_dependencies(self, domain: str) -> dict[str, str]:
+        """Return the dependencies without a container that no placement accounts for, with a dependent service."""
+        known = [service.name for service in self.services]
+        for record in self._placements.records.values():
+            known += (*record.completed, *record.unpublished, *record.optional, *record.jobs)
+        missing = inferred.missing_dependencies(self._replicas, domain)
+        return {name: by for name, by in missing.items() if name not in map(str.lower, known)}
+
+    def _failure(self, service: ComposeService) -> str:
+        declared = self._declared
+        if declared is not None and (defect := declared.defect(service)):
+            return defect
+        if service.ready or service.is_completed or (declared is not None and not declared.is_needed(service)):
+            return ""
+        placed = [it for it in service.replicas if it.is_running or not self._is_leftover(it)]
+        if not service.missing_on and all(it.state == COMPLETED for it in placed):
+            return ""
+        states = sorted({replica.state for replica in placed})
+        states += (f"missing on {nickname(self._facts, PeerName(host))}" for host in service.missing_on)
+        return f"no replica is ready: {', '.join(states)}"
+
+    def _is_leftover(self, replica: ServiceReplica) -> bool:
+        return self._declared is not None and self._placements.is_misplaced(replica.service, replica.peer)
+
+    def _root_causes(self, failing: Sequence[ComposeService]) -> Iterator[str]:
+        facts, states = self._facts, self._states
+        if hosts := [peer for peer in self._without_docker if is_reached(states, peer)]:
+            yield _docker_down_text(facts, hosts)
+        lost = [PeerName(host) for service in failing for host in service.hosts if host in states]
+        if lost := [peer for peer in lost if not is_reached(states, peer)]:
+            names = listed(service.name for service in failing if any(peer in service.hosts for peer in lost))
+            yield f"{hosts_text(facts, lost)}, the host of {names}, is unreachable"
+        for replica in (replica for service in failing for replica in service.replicas):
+            where = f"{replica.name} on {nickname(facts, replica.peer)}"
+            if replica.state == RESTARTING:
+                status = f" with status {replica.exit_code}" if replica.exit_code else ""
+                yield f"{where} exits{status} soon after each restart"
+            elif replica.state == STOPPED and replica.has_crashed:
+                yield f"{where} has exited with status {replica.exit_code}"
+        if failing and self._is_stopped:
+            yield "it has been stopped on all hosts"
+
+    def _with_sole_data(self, service: ComposeService) -> list[ServiceReplica]:
+        """Return the replicas with data, unless each is meant to have its own."""
+        declared = self._declared
+        with_data = [it for it in service.replicas if (declared.has_data(it) if declared else it.has_volume)]
+        peers = dict.fromkeys(replica.peer for replica in with_data if replica.is_running)
+        is_placed_so = len(peers) > 1 and self._placements.are_together(service.name, peers)
+        return [] if is_placed_so or all(replica.is_replicated for replica in with_data) else with_data
+
+    def _is_separate(self, service: ComposeService) -> bool:
+        """Return whether each host has its own project of this name, in which no other service could mix them up."""
+        peers = dict.fromkeys(replica.peer for replica in service.replicas)
+        return len(self.services) == 1 and len(peers) > 1 and self._placements.are_separate(peers)
+
+
+def _projects_by_service(replicas: Sequence[ServiceReplica]) -> dict[str, OrderedSet[str]]:
+    projects: dict[str, OrderedSet[str]] = {}
+    for replica in replicas:
+        if replica.is_serving and replica.record is not None:
+            projects.setdefault(replica.service.lower(), OrderedSet()).add(replica.project)
+    return projects
+
+
+def _without_docker(
+    facts: FactIndex, states: HostStates, projects: Mapping[str, ComposeProject]
+) -> Iterator[ReportedProblem]:
+    """Yield the other hosts of projects whose Docker is down. This host raises an alarm about its own."""
+    hosts = (PeerName(host) for project in projects.values() for service in project.services for host in service.hosts)
+    for peer in dict.fromkeys(hosts):
+        if is_docker_down(facts, peer) and is_reached(states, peer) and states[peer] != THIS_HOST:
+            name = nickname(facts, peer)
+            advice = f"run 'weave doctor' on {name}"
+            problem = warning(Problem.DOCKER_DOWN, CHECK, _docker_down_text(facts, [peer]), advice, subject=name)
+            yield replace(problem, peer=peer)
+
+
+def _docker_down_text(facts: FactIndex, peers: Sequence[PeerName]) -> str:
+    return f"Docker does not respond on {hosts_text(facts, peers)}"

@@ -1,0 +1,66 @@
+"""Tests how the agent reads what `weave compose-up` has declared."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.runtimes.docker import declaration_files
+from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
+from adapters.shared.declaration_line import LINE_SIZE_MAX, MARK, encode
+from core.containers.description import Declaration
+from tests.unit.core.views.projects.placed_shop import declaration
+
+SHOP = declaration("h\u00f6me\n\u2028", "home=db vps=web")
+
+
+def test_a_declaration_is_read_again_when_its_file_changes(tmp_path: Path) -> None:
+    files, path = DeclarationFiles(tmp_path), tmp_path / "shop.yaml"
+    path.write_text(encode(SHOP) + "services: {}\n")
+    os.utime(path, (7, 7))
+    (tmp_path / ".shop.yaml.new").write_text("half")
+    assert files.read() == (replace(SHOP, applied_ms=7_000),)
+    path.unlink()
+    path.write_text("# Written by 'weave compose-up' of 0.10.0\n")
+    assert files.read() == (Declaration("shop"),)
+    path.unlink()
+    assert files.read() == DeclarationFiles(tmp_path / "missing").read() == ()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "{",
+        "[]",
+        "[" * 5_000,
+        '{"host": 1}',
+        encode(SHOP)[len(MARK) :].replace("home=db", "\\ud800"),
+        " " * LINE_SIZE_MAX,
+    ],
+    ids=range(6),
+)
+def test_a_bad_line_costs_only_its_project(tmp_path: Path, line: str) -> None:
+    (tmp_path / "blog.yaml").write_text(MARK + line)
+    (tmp_path / "shop.yaml").write_text(encode(SHOP))
+    blog, shop = DeclarationFiles(tmp_path).read()
+    assert (bool(blog.error), blog.placement, shop.placement) == (True, (), SHOP.placement)
+
+
+def test_links_and_pipes_are_not_opened(tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text(encode(SHOP))
+    (tmp_path / "link.yaml").symlink_to("secret")
+    os.mkfifo(tmp_path / "pipe.yaml")
+    assert [it.error for it in DeclarationFiles(tmp_path).read()] == ["is not in a regular file"] * 2
+
+
+def test_the_first_project_beyond_the_limit_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(declaration_files, "PROJECTS_MAX", 1)
+    for name in "abc":
+        (tmp_path / f"{name}.yaml").touch()
+    assert [(it.project, "limit" in it.error) for it in DeclarationFiles(tmp_path).read()] == [
+        ("a", False),
+        ("b", True),
+    ]

@@ -1,0 +1,60 @@
+"""Tests which names keep resolving while their host is unreachable."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.events import PolicyExplain, RemovePeers
+from tests.unit.core.views.projects.placed_shop import PlacedShop
+
+
+@pytest.fixture
+def shop() -> PlacedShop:
+    return PlacedShop()
+
+
+def test_a_placed_service_keeps_its_last_address_and_why_says_so(shop: PlacedShop) -> None:
+    db, web = shop.whole()
+    proxy = shop.run(shop.vps, "proxy-nginx-1", "shop_default")
+    shop.disconnect()
+    for client, name in ((web, "db"), (web, "shop-db-1.shop_default"), (proxy, "db")):
+        assert shop.resolve(client, name) == [db.addresses["shop_default"]]
+    assert "db" in shop.project().failures
+    assert "served although home is unreachable, because the service is placed there" in shop.why("db")
+    assert "home, the host of shop-db-1, is unreachable" in shop.vps.command(PolicyExplain("shop-web-1", "db", "80"))
+
+
+def test_a_reachable_replica_wins_and_another_projects_service_does_not(shop: PlacedShop) -> None:
+    db, web = shop.whole()
+    shop.disconnect()
+    foreign = shop.run(shop.vps, "blog-db-1", "shop_default")
+    proxy = shop.run(shop.vps, "proxy-nginx-1", "shop_default")
+    assert shop.resolve(web, "db") == [db.addresses["shop_default"]]
+    assert shop.resolve(proxy, "db") == [foreign.addresses["shop_default"]]
+    replica = shop.start(shop.vps, "db")
+    assert shop.resolve(web, "db") == [replica.addresses["shop_default"]]
+
+
+def test_after_a_forced_move_the_abandoned_database_is_withheld(shop: PlacedShop) -> None:
+    _, web = shop.whole()
+    shop.disconnect()
+    shop.declare(shop.vps, words="vps=db,web home=")
+    assert shop.resolve(web, "db") == []
+
+
+def test_a_removed_hosts_names_go(shop: PlacedShop) -> None:
+    _, web = shop.whole()
+    shop.disconnect()
+    shop.vps.command(RemovePeers(("home",)))
+    shop.wait()
+    assert shop.resolve(web, "db") == []
+
+
+@pytest.mark.parametrize(("network", "is_declared"), [("weave", True), ("shop_default", False)])
+def test_other_names_are_withheld_as_ever(shop: PlacedShop, network: str, is_declared: bool) -> None:
+    shop.declare(shop.home, *[shop.vps] * is_declared)
+    db, web = shop.start(shop.home, "db", network), shop.start(shop.vps, "web", network)
+    shop.wait()
+    assert shop.resolve(web, "db") == [db.addresses[network]]
+    shop.disconnect()
+    assert shop.resolve(web, "db") == []
