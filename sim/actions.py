@@ -83,6 +83,7 @@ from sim.faults.network_services import ServeOnNetwork, SetNetworkExposure
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
+from sim.faults.projects import PlaceProject, PruneContainers
 from sim.faults.readiness import RemoveContainer, SetContainerState
 from sim.faults.reinstalls import Reinstall
 from sim.faults.removals import RemovePeers
@@ -150,6 +151,8 @@ __all__ = [
     "MountWritable",
     "Move",
     "Pause",
+    "PlaceProject",
+    "PruneContainers",
     "ReclaimAddress",
     "Reinstall",
     "Relaunch",

@@ -4,7 +4,7 @@ During a run, periodic checks compare what each server resolves with the records
 a short grace period for the records of a host that has just become unreachable or has just connected. After faults end,
 every registered name must resolve on all connected hosts, and no removed name may resolve anywhere. A container on
 a Docker network must then resolve the containers of that network, and no others. A name that its own Compose project
-has must not resolve to another project.
+has must not resolve to another project. `sim.checks.projects` checks the names that a host keeps for placed services.
 """
 
 from __future__ import annotations

@@ -11,7 +11,8 @@ I3  The ranges of a ring cover its universe, and each host allocates only from i
     report that they were launched with different settings. No host allocates inside a narrower subnet silently.
 I4  Hosts with equal digests hold equal facts, and compute equal views and equal desired kernel state.
 I5  No frame passes an unconfigured interface, arrives twice or loops.
-I6  DNS servers resolve the records of reachable hosts, and nothing else.
+I6  DNS servers resolve the records of reachable hosts. Of the others, they keep only the services that their own host
+    has placed there.
 I7  No queue grows beyond its limit.
 I8  After faults end, all hosts hold the same facts, kernels are in the desired state, all requests that can be served
     have a response, and no acknowledged change is lost. That stays so.
@@ -41,12 +42,13 @@ I30 Also during faults, containers whose hosts have had running agents and a wor
     broadcast, and resolve each other's names.
 I31 Also during faults, a request for an address is answered if a reachable host may safely grant one.
 I32 A service on a named network keeps its address when it restarts on its host.
+I33 After faults end, every host calls a placed Compose project healthy exactly if it is.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
 `networks`, I27 in `availability`, I28 in `traffic`, I29 in `policy_revisions`, I30 in `connectivity`, I31 in
-`address_requests`, I32 in `kept_addresses`, and the others here, in `rings` and in `replicas`.
+`address_requests`, I32 in `kept_addresses`, I33 in `projects`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -71,7 +73,7 @@ from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.action import Action
-from sim.checks import readiness, reinstalls, running_containers, traffic
+from sim.checks import projects, readiness, reinstalls, running_containers, traffic
 from sim.checks import services as serving
 from sim.checks.address_requests import AddressRequestChecks
 from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
@@ -268,6 +270,7 @@ class Checks:
         self._reachability.snapshot()
         self._mobility.snapshot()
         self._names.snapshot()
+        projects.snapshot(self._simulation)
         self._cluster.snapshot()
         self._ephemeral.snapshot()
         self._policies.snapshot()
@@ -338,6 +341,7 @@ class Checks:
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(self._revisions.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
+        problems.extend(projects.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(self._networks.unfinished(replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))

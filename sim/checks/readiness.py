@@ -65,8 +65,9 @@ def _derived_differences(simulation: Simulation, host: Host, replica: Replica, i
         private |= dict.fromkeys((NEIGHBOUR, PRIVATE_NAME), (NEIGHBOUR_ADDRESS,))
     network = item.endpoints[0].network if item.endpoints[0].is_named else ""
     aliases = (f"{it}." if "." in it and not network else dns_name(it, network) for it in item.endpoints[0].aliases)
+    own = (dns_name(name, network) for name in (item.id, item.name, item.service) if name)
     aspects = {
-        "names": (names, sorted(dict.fromkeys((dns_name(item.id, network), dns_name(item.name, network), *aliases)))),
+        "names": (names, sorted(dict.fromkeys((*own, *aliases)))),
         "network": (
             (attachment and attachment.network, relay and relay.networks),
             (network, (network,) if network else ()),

@@ -43,6 +43,7 @@ NEIGHBOUR_ADDRESS = "172.18.0.2"
 PROJECT = "stack"
 PROJECTS, SERVICE = ("shop", "blog"), "cache"
 """Two further Compose projects, and the alias that all their containers have."""
+JOB = "migrate"
 SIGTERM = 15
 DURABLE_US = 100_000
 """Interval between checks whether the names of a new container are on disk."""
@@ -82,6 +83,8 @@ class StartPluginContainer(HostAction):
     """A label for policies, such as `app=a`."""
     project: str = ""
     """Its Compose project, in which it has the alias `cache`; empty for the default project, without that alias."""
+    service: str = ""
+    """Its Compose service. A container of `migrate` exits with 0, as a job."""
     tone = ActionCategory.USE
     phrases = ("a container starts on a Docker network", "{} containers start on a Docker network")
 
@@ -224,7 +227,7 @@ class _Start:
     def _join(self, _response: str) -> None:
         ours, *others = self.container.created.endpoints
         ours = replace(ours, holder=self.user.endpoint, netns=netns_of(self.user.endpoint))
-        starting = replace(self.container.created, state=READY, endpoints=(ours, *others))
+        starting = replace(self.container.created, state=READY, endpoints=(ours, *others), has_exited_cleanly=False)
         # The response arrives while the agent's effects are being executed.
         self.simulation.world.schedule(0, lambda: self._run(starting))
 
@@ -383,6 +386,8 @@ def _created(start: StartPluginContainer) -> Description:
         namespace="default",
         policy_labels=(label or f"container={container}",),
         stop_signal=SIGTERM,
+        service=start.service,
+        exit_code=0 if start.service else None,
     )
 
 
@@ -405,7 +410,8 @@ def _report_exited(simulation: Simulation, host: Host) -> None:
             simulation.docker.change_on_network(host, description.id, None)
         elif description.state != STOPPED:
             container.stopped_us = simulation.world.now_us
-            container.created = replace(container.created, name=description.name)
+            has_completed = description.service == JOB
+            container.created = replace(container.created, name=description.name, has_exited_cleanly=has_completed)
             simulation.docker.change_on_network(host, description.id, container.created)
 
 

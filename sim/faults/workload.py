@@ -18,6 +18,7 @@ from sim.faults import (
     network_services,
     operators,
     policies,
+    projects,
     readiness,
     services,
     subnets,
@@ -43,6 +44,8 @@ SUBNET_MS = (1_000, 15_000)
 """Interval between allocations in subnets of the range."""
 SUBNET_PROFILES = ("all", "edge", "services", "policy")
 """In these profiles, every owner of addresses returns in the end."""
+WITH_PROJECT = 0.4
+"""Probability that a run with named networks also has a placed Compose project."""
 STATE_MS = (100, 4_000)
 """Interval between changes of the states of Docker containers."""
 
@@ -70,6 +73,9 @@ class Workload:
             pause_ms = NETWORKS_MS if duration_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
             every(pause_ms, context_of("named"), docker_plugin.network_changes, 3)
             every(pause_ms, context_of("joined"), network_services.changes, 6)
+            placing = context_of("projects")
+            if placing.entropy.random() < WITH_PROJECT:
+                every(SLOW_PLUGIN_MS, placing, projects.deployments, 3)
         profile = base_profile(seed, profile)
         context, is_slow = context_of("workload"), profile in SLOW_PROFILES
         kinds = _weighted_kinds(simulation.scenario, features, has_bursts=not (is_slow or is_swarm))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from core.containers.description import Description, ListedContainer, RelaySettings
+from core.containers.description import Declaration, Description, ListedContainer, RelaySettings
 from core.effects import ListContainers, SetRelay
 from core.events import (
     ContainerInspected,
@@ -15,6 +15,7 @@ from core.events import (
     ContainerStarted,
     Event,
     ListingRequested,
+    ProjectsDeclared,
 )
 from core.ordered_set import OrderedSet
 from sim.world.host import Host
@@ -63,6 +64,10 @@ class DockerDaemons:
         """The DNS relay of each host and endpoint. They outlast the agent too."""
         self.forgotten_names: list[tuple[Host, str, str]] = []
         """The host, endpoint and name, whenever a relay has lost a private name."""
+        self.declared: dict[int, Declaration] = {}
+        """What `weave compose-up` has stored on each host."""
+        self.pruned_jobs: dict[int, tuple[int, str]] = {}
+        """By host, the life of the agent that has seen a completed job pruned, and the job's container."""
 
     def of(self, host: Host) -> dict[str, Description]:
         """Return the containers of a host that are attached by their ID, if at all."""
@@ -71,6 +76,17 @@ class DockerDaemons:
     def on_networks(self, host: Host) -> dict[str, Description]:
         """Return the containers of a host that are on Docker networks, by ID."""
         return self._on_networks.get(host.index, {})
+
+    def is_connected(self, host: Host) -> bool:
+        """Return whether a host's running agent has read Docker's containers and the declarations."""
+        return host.replica is not None and self._connected_life.get(host.index) == host.life
+
+    def declare(self, host: Host, declaration: Declaration) -> None:
+        """Store the placement of a host's only project."""
+        self._begin(host)
+        self.declared[host.index] = declaration
+        if self.is_connected(host):
+            self._world.apply(host, ProjectsDeclared((declaration,)))
 
     def change(self, host: Host, container: str, description: Description | None) -> None:
         """Change a container, or remove it. An agent that is not connected misses the event."""
@@ -144,6 +160,8 @@ class DockerDaemons:
     def _resync(self, host: Host, life: int) -> None:
         containers, on_networks = self.of(host), self.on_networks(host)
         events: list[Event] = [ContainersListed((*containers, *on_networks))]
+        if host.index in self.declared:
+            events.insert(0, ProjectsDeclared((self.declared[host.index],)))
         for event in (*events, *map(ContainerInspected, containers.values())):
             if host.life == life:
                 self._connected_life[host.index] = life

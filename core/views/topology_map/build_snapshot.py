@@ -315,7 +315,8 @@ def _replicas(service: ComposeService) -> Iterator[Value]:
         is_misplaced = replica.is_running and replica.peer in service.misplaced_on
         yield {"peer": replica.peer, "name": replica.name, "state": replica.state, "is_misplaced": is_misplaced}
     for state, hosts in ((COMPLETED, service.completed_on), ("missing", service.missing_on)):
-        yield from ({"peer": host, "name": "", "state": state, "is_misplaced": False} for host in hosts)
+        for host in hosts:
+            yield {"peer": host, "name": "", "state": state, "is_misplaced": False}
 
 
 def _names(status: Status) -> Iterator[tuple[str, Item]]:

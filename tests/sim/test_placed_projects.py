@@ -1,0 +1,68 @@
+"""Tests a placed Compose project through restarts, partitions, a forced move and the removal of a host."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.types import Instant
+from core.views.projects.view import project_view
+from sim.actions import CutPower, Kill, PlaceProject, PruneContainers, RemovePeers, Split, Start
+from sim.checks import projects
+from sim.faults.docker_plugin import JOB, StartPluginContainer, StopPluginContainer
+from sim.faults.projects import DATABASE, NETWORK, PROJECT, WEB
+from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
+
+NAME = f"@{DATABASE}.{NETWORK}."
+
+
+@pytest.fixture
+def network() -> SimulatedNetwork:
+    """The database and its job are on `a`, and the web server is on `b`."""
+    network = SimulatedNetwork(THREE, universe="10.32.0.0/12", kernels=True)
+    network.wait(5_000)
+    network.perform(*(PlaceProject(host, A, (B,)) for host in (A, B)))
+    for host, service in ((A, DATABASE), (A, JOB), (B, WEB)):
+        network.perform(StartPluginContainer(host, f"{service}1", network=NETWORK, project=PROJECT, service=service))
+    network.wait(9_000)
+    return network
+
+
+def failing(network: SimulatedNetwork, host: int) -> list[str]:
+    replica = network.world.hosts[host].replica
+    return list(project_view(replica.describe(Instant(0, 0)), replica.facts).by_name[PROJECT].failures)
+
+
+def keeps_database(network: SimulatedNetwork, host: int) -> bool:
+    answers = network.world.hosts[host].served.get(NAME)
+    return answers is not None and bool(answers.unreachable)
+
+
+def test_a_pruned_job_stays_completed_through_a_restart_of_its_agent(network: SimulatedNetwork) -> None:
+    network.perform(StopPluginContainer(A, f"{JOB}1", is_kept=True))
+    network.wait(5_000)
+    assert network.perform(PruneContainers(A)) == [True]
+    network.wait(5_000)
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
+    network.perform(Kill(A), Start(A))
+    network.wait(15_000)
+    assert [failing(network, host) for host in (A, B, C)] == [[]] * 3
+
+
+def test_names_outlast_a_partition_and_a_restart_only_where_the_project_is_placed(network: SimulatedNetwork) -> None:
+    network.perform(Split((A,)))
+    network.wait(60_000)
+    network.perform(Kill(B), Start(B))
+    network.wait(70_000)
+    assert (keeps_database(network, B), keeps_database(network, C)) == (True, False)
+    assert failing(network, B) == [JOB, DATABASE]
+
+
+@pytest.mark.parametrize("action", [PlaceProject(B, B, (B,)), RemovePeers(B, (A,), False)])
+def test_a_forced_move_or_a_removal_ends_the_names_of_a_dead_host(network: SimulatedNetwork, action: object) -> None:
+    network.perform(CutPower(A))
+    network.wait(70_000)
+    assert keeps_database(network, B)
+    assert network.perform(action) == [True]
+    network.wait(30_000)
+    assert not keeps_database(network, B)
+    assert DATABASE in failing(network, B)
