@@ -48,6 +48,13 @@ def test_a_pruned_job_stays_completed_through_a_restart_of_its_agent(network: Si
     assert [failing(network, host) for host in (A, B, C)] == [[]] * 3
 
 
+def test_a_missed_host_violates_no_invariant_because_all_hosts_report_it(network: SimulatedNetwork) -> None:
+    network.perform(StopPluginContainer(B, f"{WEB}1"), *(PlaceProject(host, A, (C,)) for host in (A, B)))
+    network.wait(9_000)
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
+    assert failing(network, C) == [WEB]
+
+
 def test_names_outlast_a_partition_and_a_restart_only_where_the_project_is_placed(network: SimulatedNetwork) -> None:
     network.perform(Split((A,)))
     network.wait(60_000)

@@ -108,7 +108,10 @@ def deploy(projects: Projects, hosts: Sequence[DockerHost], layout: Layout | Non
 
 
 def deploy_with_compose_up(projects: Projects, pair: Pair) -> None:
-    """Do the same with `weave compose-up`, then reboot a host, and update both as users do."""
+    """Do the same with `weave compose-up`, then reboot a host, and update both as users do.
+
+    The health of each project is compared with Docker's containers after each step.
+    """
 
     def deploy_on(index: int) -> None:
         for number, (project, file) in enumerate(projects.items()):
@@ -126,11 +129,39 @@ def deploy_with_compose_up(projects: Projects, pair: Pair) -> None:
 
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(deploy_on, (0, 1)))
+    _check_health(projects, pair)
     reboot(pair, 1)
+    _check_health(projects, pair)
     for host in pair:
         for project in projects:
             host("env", "-C", f"{DIRECTORY}/{project}", "docker", "compose", "up", "-d")
+    _check_health(projects, pair)
     _settle(projects, pair)
+    _check_health(projects, pair)
+
+
+def _check_health(projects: Projects, pair: Pair) -> None:
+    """Wait until both hosts call exactly the projects healthy of which Docker has a ready container of each service."""
+    listing = f'--format={{{{.Label "{PROJECT}"}}}}/{{{{.Label "{SERVICE}"}}}}'
+    requests = (
+        f"busybox wget -qO /dev/null 'http://127.0.0.1:6784/healthz?project={it}' && echo {it}" for it in projects
+    )
+    script = "; ".join((*requests, "true"))
+
+    def agrees() -> bool:
+        filters = ("--filter=health=healthy", "--filter=health=none")
+        ready = [name for host in pair for name in host("docker", "ps", listing, *filters).split()]
+        healthy = [
+            project
+            for project, file in projects.items()
+            if all(
+                f"{project}/{name}" in ready or "profiles" in service or not service["scale"]
+                for name, service in file["services"].items()
+            )
+        ]
+        return all(host("sh", "-c", script).split() == healthy for host in pair)
+
+    eventually(agrees, "the health of the projects")
 
 
 def _settle(projects: Projects, hosts: Sequence[DockerHost]) -> None:
