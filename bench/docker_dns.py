@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -54,10 +54,10 @@ class Host:
         response = exchange(address, method, path, data, JSON if body else "", timeout_s=TIMEOUT_S)
         return json.loads(checked(path, response) or "null")
 
-    def create(self, name: str, *command: str) -> str:
+    def create(self, name: str, *command: str, labels: Mapping[str, str] | None = None) -> str:
         """Create a container on the network `weave`; return its path in the API."""
         body = {"Image": IMAGE, "Cmd": ["/busybox", *command], "HostConfig": {"NetworkMode": "weave"}}
-        self.docker("POST", f"/containers/create?name={name}", body)
+        self.docker("POST", f"/containers/create?name={name}", body | {"Labels": dict(labels or {})})
         return f"/containers/{name}"
 
     def time_start(self) -> tuple[float, bool]:
