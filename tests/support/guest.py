@@ -15,8 +15,10 @@ import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 import warnings
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TextIO
@@ -36,11 +38,14 @@ BOOT_SILENCE_MAX_S = 120
 BOOTS_MAX = 3
 BEGAN = "began"
 """The file that the guest creates just before it starts the script."""
+LOG = "log"
+"""The file to which the guest writes the script's output."""
 POLL_INTERVAL_S = 0.2
 KERNEL = os.environ.get("WEAVE_VM_KERNEL", "")
 """The directory of an unpacked Debian kernel (cloud flavour), for QEMU."""
 QEMU, VIRTIOFSD = "qemu-system-x86_64", "/usr/lib/qemu/virtiofsd"
-MEMORY = "1G"
+MEMORY_BYTES = 1 << 30
+MEMORY = f"{MEMORY_BYTES >> 20}M"
 FILES = "files"
 """The virtiofsd socket through which QEMU accesses this machine's files."""
 WITH_AES = "max,-erms,-fsrm,-la57,-vaes,-mpx,-pku,-pks,-smap"
@@ -67,6 +72,10 @@ class GuestError(Exception):
     """The guest failed. The message ends with the guest's last output."""
 
 
+class ScriptError(GuestError):
+    """The guest worked, but its script has exited with an error."""
+
+
 def why_no_guest() -> str:
     """Return why a guest cannot run on this machine, or "" if it can."""
     if os.geteuid() != 0:
@@ -82,19 +91,20 @@ def has_qemu() -> bool:
     return shutil.which(QEMU) is not None and Path(VIRTIOFSD).exists()
 
 
-def run(script: Path, out: Path, *, linux: Path | Qemu = INSTALLED) -> str:
+def run(script: Path, out: Path, *, linux: Path | Qemu = INSTALLED, env: Mapping[str, str] | None = None) -> str:
     """Boot a guest, run `script` with the directory `out` as its argument, and return its output.
 
     A boot that fails before the script starts is not the script's fault, so it is retried with a warning. `linux` is
-    the root of the `user-mode-linux` package, or a guest in QEMU. Raises: GuestError, UnavailableError.
+    the root of the `user-mode-linux` package, or a guest in QEMU. `env` is added to the guest's environment; its values
+    must not contain spaces. Raises: GuestError, UnavailableError.
     """
     if KERNEL and linux == INSTALLED:
         linux = Qemu(Path(KERNEL))
     for boot in range(1, BOOTS_MAX + 1):
-        for name in (BEGAN, "status", "log", FILES):
+        for name in (BEGAN, "status", LOG, FILES):
             (out / name).unlink(missing_ok=True)
         try:
-            return _run_once(script, out, linux)
+            return _run_once(script, out, linux, env or {})
         except GuestError as error:
             if boot == BOOTS_MAX or (out / BEGAN).exists():
                 raise
@@ -102,8 +112,9 @@ def run(script: Path, out: Path, *, linux: Path | Qemu = INSTALLED) -> str:
     raise AssertionError("the last boot returns or raises")
 
 
-def _run_once(script: Path, out: Path, linux: Path | Qemu) -> str:
+def _run_once(script: Path, out: Path, linux: Path | Qemu, env: Mapping[str, str]) -> str:
     params = {
+        **env,
         "loglevel": "3",
         "init": str(HERE / "guest_init.sh"),
         "weave_python": sys.executable,
@@ -120,10 +131,12 @@ def _run_once(script: Path, out: Path, linux: Path | Qemu) -> str:
     except GuestError as error:
         raise GuestError(f"{error}\n{_output_tail(out)}") from None
     status = _text(out / "status").strip()
+    if status not in ("", "0") and (out / BEGAN).exists():
+        raise ScriptError(f"the script ended with status {status}\n{_output_tail(out)}")
     if status != "0":
-        reason = f"the script ended with status {status}" if status else "the guest ended before its script did"
+        reason = "the guest cannot load its modules" if status else "the guest ended before its script did"
         raise GuestError(f"{reason}\n{_output_tail(out)}")
-    return _text(out / "log")
+    return _text(out / LOG)
 
 
 def _run_uml(params: dict[str, str], out: Path, console: TextIO, linux: Path) -> None:
@@ -131,7 +144,24 @@ def _run_uml(params: dict[str, str], out: Path, console: TextIO, linux: Path) ->
     uml_params = {"mem": MEMORY, "con": "null", "con0": "null,fd:1", "uml_dir": f"{out}/"}
     modules = {"weave_modules": str(linux / UML_MODULES)}
     command = (str(linux / LINUX), "rw", "quiet", *_kernel_args(root | uml_params | modules | params))
-    _wait(_start(command, console), out)
+    _wait(_start(("env", f"TMPDIR={_memory_directory(out)}", *command), console), out)
+
+
+def _memory_directory(out: Path) -> str:
+    """Return a directory for the file that holds the memory of User-Mode Linux. Raises: GuestError.
+
+    The file is mapped as executable. Docker mounts the default, `/dev/shm`, with `noexec` and a size of 64 MB.
+    """
+    candidates = ("/dev/shm", tempfile.gettempdir(), "/var/tmp", str(out))
+    for directory in filter(os.path.isdir, candidates):
+        filesystem = os.statvfs(directory)
+        has_room = filesystem.f_bavail * filesystem.f_frsize >= MEMORY_BYTES
+        if has_room and not filesystem.f_flag & (os.ST_NOEXEC | os.ST_RDONLY):
+            return directory
+    raise GuestError(
+        f"User-Mode Linux needs {MEMORY}B in a directory that allows execution, and none of {', '.join(candidates)} "
+        "has that; set TMPDIR to one"
+    )
 
 
 def _run_qemu(params: dict[str, str], out: Path, console: TextIO, qemu: Qemu) -> None:
@@ -167,18 +197,20 @@ def _start(command: tuple[str, ...], console: TextIO) -> subprocess.Popen[bytes]
 
 
 def _wait(guest: subprocess.Popen[bytes], out: Path, *, is_slow: bool = False) -> None:
-    """Wait for the guest to exit, and kill it if it stops printing. Raises: GuestError."""
+    """Wait for the guest to exit, and kill it if it stops printing or we are interrupted. Raises: GuestError."""
     printed, since = -1, time.monotonic()
-    while guest.poll() is None:
-        now = sum(path.stat().st_size for path in (out / "console", out / "log") if path.exists())
-        if now != printed:
-            printed, since = now, time.monotonic()
-        silence_max_s = SILENCE_MAX_S if (out / BEGAN).exists() else BOOT_SILENCE_MAX_S
-        silence_max_s = int(EMULATION_TIMEOUT_S) if is_slow else silence_max_s
-        if time.monotonic() - since > silence_max_s:
-            _kill(guest)
-            raise GuestError(f"the guest has printed nothing for {silence_max_s} s, and was ended")
-        time.sleep(POLL_INTERVAL_S)
+    try:
+        while guest.poll() is None:
+            now = sum(path.stat().st_size for path in (out / "console", out / LOG) if path.exists())
+            if now != printed:
+                printed, since = now, time.monotonic()
+            silence_max_s = SILENCE_MAX_S if (out / BEGAN).exists() else BOOT_SILENCE_MAX_S
+            silence_max_s = int(EMULATION_TIMEOUT_S) if is_slow else silence_max_s
+            if time.monotonic() - since > silence_max_s:
+                raise GuestError(f"the guest has printed nothing for {silence_max_s} s, and was ended")
+            time.sleep(POLL_INTERVAL_S)
+    finally:
+        _kill(guest)
 
 
 def _kill(process: subprocess.Popen[bytes]) -> None:
@@ -193,7 +225,7 @@ def _kernel_args(params: dict[str, str]) -> tuple[str, ...]:
 
 
 def _output_tail(out: Path) -> str:
-    console, log = (_text(out / name) or "(nothing)\n" for name in ("console", "log"))
+    console, log = (_text(out / name) or "(nothing)\n" for name in ("console", LOG))
     return f"console:\n{console[-2000:]}\nlog:\n{log[-6000:]}"
 
 

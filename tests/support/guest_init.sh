@@ -2,6 +2,7 @@
 # Process 1 of the guest: sets the system up, runs one Python script, records its exit status, and powers off.
 # Kernel parameters: weave_python (the interpreter), weave_modules (the module directory), weave_here (this directory),
 # weave_script, weave_out (the output directory), and in QEMU weave_tools (a directory with `modprobe` and other programs).
+# weave_load may name further modules, separated by commas.
 # The file `began` in weave_out signals that the script is starting.
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LC_ALL=C PYTHONDONTWRITEBYTECODE=1
 mount -t proc proc /proc
@@ -19,9 +20,10 @@ if [ -n "${weave_tools:-}" ]; then
 fi
 {
     # jitterentropy_rng often rejects the guest's CPU timer as too regular. The guest has random numbers without it.
-    python3 -S -E "$weave_here/guest_modules.py" "$weave_modules" drbg hmac sha512_generic 'jitterentropy_rng?' esp4 esp6 xfrm_user gcm seqiv \
+    "$weave_python" -S -E "$weave_here/guest_modules.py" "$weave_modules" drbg hmac sha512_generic 'jitterentropy_rng?' esp4 esp6 xfrm_user gcm seqiv \
         ghash-generic ctr chacha_generic poly1305_generic chacha20poly1305 \
-        veth bridge vxlan tun cls_bpf sch_ingress nf_tables nft_xfrm nft_fib_inet act_mirred &&
+        veth bridge vxlan tun cls_bpf sch_ingress nf_tables nft_xfrm nft_fib_inet act_mirred \
+        $(echo "${weave_load:-}" | tr , " ") &&
         touch "$weave_out/began" &&
         PYTHONPATH="$weave_here/../.." "$weave_python" "$weave_script" "$weave_out"
 } </dev/null >"$weave_out/log" 2>&1

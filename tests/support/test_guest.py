@@ -61,6 +61,16 @@ def test_a_script_that_fails_is_not_run_again(tmp_path: Path) -> None:
     assert boots(tmp_path) == 1
 
 
+def test_memory_is_not_put_where_execution_is_forbidden(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def statvfs(path: str) -> SimpleNamespace:
+        return SimpleNamespace(f_bavail=1 << 30, f_frsize=4096, f_flag=0 if path == "/var/tmp" else os.ST_NOEXEC)
+
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    kernel = linux(tmp_path / "linux", 0) / guest.LINUX
+    kernel.write_text(kernel.read_text().replace("echo done", "echo $TMPDIR"))
+    assert guest.run(tmp_path, tmp_path, linux=tmp_path / "linux") == "/var/tmp\n"
+
+
 def test_guest_ends_when_its_runner_is_killed(tmp_path: Path) -> None:
     (linux(tmp_path, 0) / guest.LINUX).write_text("#!/bin/sh\nexec sleep 600\n")
     code = "import sys; from tests.support.guest import Path, run; out = Path(sys.argv[1]); run(out, out, linux=out)"
