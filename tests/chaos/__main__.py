@@ -6,7 +6,6 @@ The first seed is random and printed. The logs of each failing seed are kept in 
 from __future__ import annotations
 
 import argparse
-import os
 import secrets
 import shutil
 import signal
@@ -25,6 +24,7 @@ from tests.chaos.plan import FEATURES, choose
 from tests.chaos.run import play
 from tests.docker.versions.both_dockers import DOCKERS
 from tests.support import other_docker
+from tests.support.privileges import why_unprivileged
 
 FIRST_SEEDS = range(1_000, 1_000_000_000)
 """Above the seeds of the test suite."""
@@ -44,8 +44,8 @@ def main(argv: Sequence[str]) -> int:
     args = parser.parse_args(argv)
     if not args.minutes > 0 or args.rounds < 1 or not (args.seeds is None or args.seeds > 0):
         parser.error("--minutes, --seeds and --rounds must be positive")
-    if os.geteuid() != 0:
-        parser.error("Docker and namespaces need root")
+    if reason := why_unprivileged():
+        parser.error(reason)
     other_docker.put_on_path()
     # The hosts must also be removed if the run is terminated.
     signal.signal(signal.SIGTERM, signal.default_int_handler)

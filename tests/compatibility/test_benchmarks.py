@@ -12,6 +12,7 @@ import pytest
 
 from bench.size import SMALLEST_VARIABLE
 from tests.support import debian_root, guest
+from tests.support.privileges import why_unprivileged
 from tests.support.timeouts import EMULATION_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
@@ -47,8 +48,8 @@ def output_of(module: str, *args: str) -> str:
 
 @pytest.mark.parametrize(("name", "args"), RUNS)
 def test_benchmark_prints_figures(name: str, args: str) -> None:
-    if os.geteuid() and name not in SIMULATED:
-        pytest.skip("agents and namespaces need root")
+    if why_unprivileged() and name not in SIMULATED:
+        pytest.skip(why_unprivileged())
     assert re.search(r"\d", output_of(f"bench.{name}", *args.split()))
 
 

@@ -15,6 +15,7 @@ import pytest
 from tests.compatibility import python_packages
 from tests.compatibility.python_packages import CHECKOUT
 from tests.support.download_cache import UnavailableError
+from tests.support.marks import NEEDS_PRIVILEGES
 
 UNTESTED = "NOTHING IS TESTED WITH THE OLDEST LIBRARIES"
 TIMEOUT_S = 900
@@ -43,7 +44,7 @@ def test_library_dependent_tests_pass_with_the_oldest_versions(python: Path) -> 
     run(python, "-m", "pytest", "-p", "no:cacheprovider", *python_packages.TESTS)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a lab needs root: namespaces are made for real")
+@NEEDS_PRIVILEGES
 def test_two_hosts_reach_each_other_with_the_oldest_versions(python: Path, tmp_path: Path) -> None:
     weave = tmp_path / "weave"
     weave.write_text(f'#!/bin/sh\nexec {python} -P -m adapters.command.cli "$@"\n')

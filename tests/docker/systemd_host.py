@@ -19,6 +19,7 @@ import pytest
 
 from tests.support import other_docker, waiting
 from tests.support.machine import Machine
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import BOOT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
@@ -28,7 +29,7 @@ CGROUP_ROOT = next(
 )
 """The mount point of the cgroup v2 hierarchy, in which systemd tracks the processes of its units."""
 NEEDS = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed: its unit is not tested"),
     pytest.mark.skipif(
         CGROUP_ROOT is None, reason="there are no control groups of version 2: systemd's unit is not tested"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from pathlib import Path
 
@@ -10,11 +9,12 @@ import pytest
 
 from tests.docs.examples import Example, examples, output_matches
 from tests.docs.machines import Shell
+from tests.support.marks import NEEDS_PRIVILEGES
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="hosts are namespaces, which need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(shutil.which("dockerd") is None, reason="dockerd is not installed: no example is run"),
     pytest.mark.skipif(not Path("/bin/busybox").exists(), reason="busybox-static is not installed: no images"),
 ]

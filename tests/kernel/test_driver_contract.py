@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Protocol
@@ -44,6 +43,7 @@ from core.types import CONTAINER_SIZE_MAX, ShortId
 from datapath.devices import tap
 from sim.world.kernel import FakeKernel
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint
+from tests.support.privileges import why_unprivileged
 
 NUMBER = 7
 
@@ -196,8 +196,8 @@ def subject(request: pytest.FixtureRequest) -> Iterator[Subject]:
         containers = (("c0", "/run/netns/c0"), ("c1", "/run/netns/c1"))
         yield Subject(kernel.execute, kernel.observe, containers, FakeInterferer(kernel))
         return
-    if os.geteuid() != 0:
-        pytest.skip("the real kernel needs root")
+    if reason := why_unprivileged():
+        pytest.skip(reason)
     host = Host(NUMBER)
     namespaces = (Namespace(), Namespace())
     host.containers += namespaces

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -17,8 +16,9 @@ from datapath.firewall import agent_ports
 from datapath.monitor import Monitor
 from datapath.netlink import client
 from tests.kernel.datapath_world import PORT, Host, devices
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NEIGHBOURS = tuple(f"192.0.2.{number}" for number in range(2, 7))
 NEW = "192.0.2.7"
 PORTS = AgentPortFirewall(PORT - 1, NEIGHBOURS)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Iterator
 
@@ -11,8 +10,9 @@ import pytest
 from core.kernel.scope import EVERYTHING, Part
 from datapath.monitor import Monitor
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture(scope="module")

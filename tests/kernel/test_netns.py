@@ -10,8 +10,9 @@ import pytest
 
 from datapath.netns import has_ended, run_in
 from tests.kernel.datapath_world import Namespace
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def inode(path: str = "/proc/thread-self/ns/net") -> int:

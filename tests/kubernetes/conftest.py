@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -10,6 +9,7 @@ import pytest
 from tests.kubernetes.add_on import NetworkedCluster
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.pods import pod, ready_pods
+from tests.support.privileges import why_unprivileged
 
 BRIDGE = {
     "cniVersion": "0.4.0",
@@ -35,8 +35,8 @@ def network() -> Iterator[NetworkedCluster]:
     uses Debian's containerd configuration. The last previously used another CNI plugin, and still has a pod called
     `before` on that network.
     """
-    if os.geteuid() != 0:
-        pytest.skip("nodes need root: nothing of Kubernetes is tested")
+    if reason := why_unprivileged():
+        pytest.skip(reason)
     from tests.docker.image_world import agent_image
     from tests.kubernetes.programs import programs
     from tests.support.download_cache import UnavailableError

@@ -7,7 +7,6 @@ its name makes it run before the shared one starts. Its tests run in file order,
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Iterator
 
@@ -27,12 +26,13 @@ from tests.kubernetes.migrating_cluster import (
 from tests.kubernetes.programs import programs
 from tests.support.download_cache import UnavailableError
 from tests.support.namespace_machine import eventually
+from tests.support.privileges import why_unprivileged
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigratingCluster]:
-    if os.geteuid() != 0:
-        pytest.skip("nodes need root")
+    if reason := why_unprivileged():
+        pytest.skip(reason)
     try:
         binaries = programs()
     except UnavailableError as error:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.kubernetes.programs import ARCHIVES, BUILT, named_archive
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.namespace_machine import PREFIX, eventually, remove_leftovers
 
 START_MACHINE = """
@@ -41,7 +42,7 @@ def test_archive_for_this_architecture_is_found_in_the_configured_directory(
     assert named_archive() is None
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+@NEEDS_PRIVILEGES
 def test_leftovers_of_a_killed_test_run_are_removed_by_the_next_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,6 +22,7 @@ from architectures import AMD64, ARM64
 
 from tests.machines.debian_image import Image
 from tests.support.machine import DIE_WITH_PARENT
+from tests.support.privileges import why_unprivileged
 from tests.support.timeouts import EMULATION_TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -66,8 +67,10 @@ PAGE = "served-by-the-stand-in-for-nginx"
 
 def why_unavailable() -> str:
     """Return why this machine cannot run virtual machines; empty if it can."""
-    if os.geteuid() != 0 or os.uname().machine != "x86_64":
-        return "virtual machines need root on x86-64"
+    if reason := why_unprivileged():
+        return reason
+    if os.uname().machine != "x86_64":
+        return "virtual machines need an x86-64 host"
     missing = [program for program in PROGRAMS if shutil.which(program) is None]
     return f"not installed: {', '.join(missing)}; 'make test-machines' installs them" if missing else ""
 

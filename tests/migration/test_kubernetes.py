@@ -26,6 +26,7 @@ from tests.kubernetes.migrating_cluster import (
     migrate_under_probes,
 )
 from tests.kubernetes.programs import programs
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.namespace_machine import eventually
 
 DIRECTORY = Path(os.environ.get("WEAVE_NET_DIR", "/nonexistent"))
@@ -34,7 +35,7 @@ PAUSES = Path(__file__).parents[2] / "build/test-results/migration-pauses.txt"
 ONE, TWO, THREE = NODES
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="nodes need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(
         not (IMAGES.exists() and OLD_MANIFEST.exists()), reason="WEAVE_NET_DIR does not have Weave Net's add-on"
     ),

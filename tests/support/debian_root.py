@@ -5,12 +5,12 @@ Nothing is installed: `apt-get` uses private lists and an empty status file, and
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 from pathlib import Path
 
 from tests.support import download_cache as cache
+from tests.support.privileges import why_unprivileged
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 LEFT_OUT = ("doc", "man", "locale", "info", "bash-completion", "lintian")
@@ -39,8 +39,8 @@ KUBERNETES_TOOLS = ("kubernetes-client", "containernetworking-plugins", "conntra
 
 def why_none() -> str:
     """Return why packages of other suites are unavailable on this machine; empty if they are available."""
-    if os.geteuid() != 0:
-        return "unpacking packages and making hosts of them needs root"
+    if reason := why_unprivileged():
+        return reason
     if shutil.which("apt-get") is None or not Path(KEYRING).exists():
         return "this machine is no Debian: it has no apt-get, or no keys of Debian's archive"
     return ""

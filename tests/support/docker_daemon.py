@@ -11,11 +11,12 @@ import pytest
 
 from adapters.command.lab.hosts import Lab
 from tests.support.busybox import IMAGE, busybox_image
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="Docker and namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(shutil.which("dockerd") is None, reason="dockerd is not installed: nothing of Docker is tested"),
     pytest.mark.skipif(not Path("/bin/busybox").exists(), reason="busybox-static is not installed: no image"),
 ]

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from datapath.sleeve import ordinary_frames
+from tests.support.marks import NEEDS_PRIVILEGES
 
 ROOT = Path(__file__).parents[2]
 CNI_SOURCE = ROOT / "adapters/agent/runtimes/cni/binary/weave-net.c"
@@ -57,7 +58,7 @@ def test_cni_binary_handles_truncated_and_oversized_input_under_asan_and_ubsan(t
         assert b"too long" in result.stdout, result.stderr
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
+@NEEDS_PRIVILEGES
 def test_shim_runs_commands_and_handles_long_paths_under_asan_and_ubsan(tmp_path: Path) -> None:
     program = build_sanitized(ROOT / "adapters/shared/docker/shim/shim.c", tmp_path / "shim")
     script = """

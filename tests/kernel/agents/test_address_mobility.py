@@ -14,10 +14,11 @@ import pytest
 from datapath.netns import run_in
 from tests.kernel.edge_world import World
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnm{os.getpid()}"
 HOSTS = ("A", "B", "C")
 MOBILE, CIDR = "10.2.1.7", "10.2.1.7/24"

@@ -14,9 +14,10 @@ from adapters.command.lab.hosts import peer_name
 from datapath.netns import run_in
 from tests.kernel.edge_world import World
 from tests.support.labs import quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wncg{os.getpid()}"
 TEXT = f"""
 lab = {{ name = "{NAME}", launch = ["--no-dns"] }}

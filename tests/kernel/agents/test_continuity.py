@@ -19,10 +19,11 @@ from adapters.shared import agent_process
 from core.version import VERSION
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import REPAIR_TIMEOUT_S, TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 ROOT = Path(__file__).parents[3]
 OTHER_VERSION = "99.0"
 NAME = f"wnc{os.getpid()}"

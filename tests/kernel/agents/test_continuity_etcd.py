@@ -27,11 +27,12 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.netns import run_in
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed (Debian: etcd-server)"),
 ]
 NAME = f"wne{os.getpid()}"

@@ -17,10 +17,11 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnkp{os.getpid()}"
 TWO = lab_file(NAME, "AB", launch=consensus(2), containers=("A.a", "B.b"))
 KILLS = int(os.environ.get("WEAVE_TEST_KILLS", "5"))

@@ -14,10 +14,11 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 HOSTS = "ABC"
 TRIANGLE = lab_file(
     f"wnst{os.getpid()}", HOSTS, launch=consensus(3), links=("AB", "BC", "AC"), containers=("A.a", "B.b")

@@ -34,10 +34,11 @@ from tests.kernel.agents.dns_world import (
     weave,
 )
 from tests.support.labs import quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_contains, eventually_equal
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(not (shutil.which("dig") and shutil.which("musl-gcc")), reason="needs dig and musl-gcc"),
 ]
 NAME = f"wnn{os.getpid()}"

@@ -14,10 +14,11 @@ import pytest
 
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 HOSTS = ("A", "B", "C")
 RANGE = "10.32.0.0/12,fd00:10:32::/64"
 MTU = 1376

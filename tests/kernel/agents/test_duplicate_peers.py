@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import os
 
-import pytest
-
 from adapters.command.lab.hosts import peer_name
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wncl{os.getpid()}"
 TEXT = lab_file(
     NAME,

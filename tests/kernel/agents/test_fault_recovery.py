@@ -19,9 +19,10 @@ from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
 from tests.kernel.hostile_world import SLEEVE_PORT, VXLAN_PORT, NamespaceThread, World, datagrams, vxlan
 from tests.support.labs import HostTable, consensus, lab_file
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PASSWORD = f"correct-horse-{os.getpid()}"
 SUSPEND_S = 35.0
 """Longer than every timeout between hosts, so that all state must be re-established."""

@@ -11,9 +11,10 @@ import pytest
 from adapters.command.lab.hosts import peer_name
 from tests.kernel.edge_world import World
 from tests.support.labs import NO_AGENT, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually, eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnt{os.getpid()}"
 INSTANCES = [f"i{number}" for number in range(int(os.environ.get("WEAVE_TEST_INSTANCES", "4")))]
 """With `pytest -s`, the test prints how long each instance waited for its first address."""

@@ -14,10 +14,11 @@ import pytest
 from tests.kernel.edge_world import World
 from tests.support.http_api import SPEC, get
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually, eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents, namespaces and mounts need root")
+pytestmark = NEEDS_PRIVILEGES
 METRICS_PORT = 6790
 PASSWORD = "correct horse"
 OPTIONS = ("--docker-api=", "--resolv-conf=/dev/null", f"--metrics-addr=127.0.0.1:{METRICS_PORT}")

@@ -13,8 +13,9 @@ import pytest
 from adapters.command.lab import kernel
 from adapters.command.lab.file import LabError, parse
 from adapters.command.lab.hosts import Lab, find_host, link_names, remove, set_link
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 NAME = f"wnt{os.getpid()}"
 LINE = f"""

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from tests.kernel.agents.impaired_link import impaired_pair, metric, ping_figures
 from tests.kernel.agents.transport_lab import address
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_contains
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PINGS, PING_SIZE = 1_300, 1_000
 """At 20 a second, they take just long enough for the loss to count as lasting."""
 LOSS_TOLERANCE = 0.12

@@ -16,10 +16,11 @@ from adapters.shared import host_keys, join_token
 from tests.kernel.packets_each_ms import Pings
 from tests.support import waiting
 from tests.support.labs import NO_AGENT, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_7_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 eventually_contains = partial(waiting.eventually_contains, timeout_s=SLOW_TIMEOUT_S)
 PASSWORD = "correct horse"

@@ -15,9 +15,10 @@ from adapters.command.lab.hosts import Lab
 from tests.kernel.packets_each_ms import Pings
 from tests.support import waiting
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 TWO = lab_file(f"wnpr{os.getpid()}", "AB", launch=("--no-dns",), containers=("A.a", "B.b"))
 CHANGES = (("none", "first"), ("first", "second"), ("second", "none"))
 """`make test` runs only the first change; `make test-passwords` runs all."""

@@ -13,10 +13,11 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnp{os.getpid()}"
 PASSWORD = f"correct-horse-{os.getpid()}"
 OTHER_PASSWORD = f"battery-staple-{os.getpid()}"

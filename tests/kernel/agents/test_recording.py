@@ -17,10 +17,11 @@ from core.effects import Execute
 from core.events import AttachRequested, CommandReceived, KernelDumped, OpsDone, Persisted, Received
 from sim.recording import Replay, Step, replay_recording
 from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnr{os.getpid()}"
 
 

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 from functools import partial
 
-import pytest
-
 from adapters.command.lab.hosts import Lab, peer_name
 from tests.support import waiting
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 NAME = f"wnrs{os.getpid()}"
 HOMES, OLD, NEW = "AB", "O", "N"

@@ -12,10 +12,11 @@ from datapath.bpf.syscall import is_release_before
 from tests.kernel.agents.transport_lab import address, connection_line, pair, reaches, running_lab, wait_for_transport
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import HostTable
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(is_release_before(os.uname().release, (5, 19)), reason="eBPF cannot set the source address"),
 ]
 FLOATING = "192.0.2.7"

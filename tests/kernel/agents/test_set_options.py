@@ -17,10 +17,11 @@ from core.defaults import CONTROL_SOCKET
 from datapath.netns import run_in
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnso{os.getpid()}"
 RANGE = "10.50.0.0/16"
 RUNTIME = lab_kernel.directory(NAME, "B") / "run"

@@ -12,9 +12,10 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_process import LOG
 from tests.kernel.agents.transport_lab import address, reaches, running_lab, transport
 from tests.support.labs import HostTable, lab_file
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually, eventually_contains
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 SERVER = "198.18.0.1"
 
 

@@ -31,9 +31,10 @@ from tests.kernel.agents.spoofed_frames import (
 from tests.kernel.edge_world import World
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wni{os.getpid()}"
 ADDRESSES = {
     "A.red1": ("10.2.1.1/24", "fd00:1::1/64"),

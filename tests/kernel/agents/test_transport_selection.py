@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import re
 import time
 from collections.abc import Iterator
@@ -25,10 +24,11 @@ from tests.kernel.agents.transport_lab import (
     transport,
 )
 from tests.support.labs import HostTable, consensus
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PING_EVERY_S = 0.1
 GAP_MAX_S = 4.0
 """The promise is three seconds; the margin is for busy test machines."""

@@ -16,9 +16,10 @@ from tests.kernel.agents.transport_lab import reaches, rule, transport
 from tests.kernel.datapath_world import Host, Namespace, devices, sh
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PATH_MTU = 1280
 
 

@@ -34,9 +34,10 @@ from tests.kernel.agents.transport_lab import (
 )
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import HostTable, consensus
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 SETUP_A = ("ip -4 addr flush dev to-B", "ip addr add fd00:6783::a/64 dev to-B nodad")
 SETUP_B = ("ip -4 addr flush dev to-A", "ip addr add fd00:6783::b/64 dev to-A nodad")
 PREFERRED = "fd00:6783::aa"

@@ -12,9 +12,10 @@ import pytest
 
 from tests.kernel.edge_world import World
 from tests.support.labs import quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 TEXT = f"""
 lab = {{name = "wnh{os.getpid()}", launch = ["--no-dns", "--ipalloc-init", "consensus=2"]}}
 host = [{{name = "A", peers = ["B"]}}, {{name = "B", peers = ["A"]}}, {{name = "lan", launch = false}}]

@@ -13,9 +13,10 @@ import pytest
 
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents, namespaces and mounts need root")
+pytestmark = NEEDS_PRIVILEGES
 LAUNCH = ("launch", "--password", "correct horse", "--docker-api=", "--resolv-conf", "/dev/null")
 
 

@@ -24,6 +24,7 @@ from datapath.netns import run_in
 from datapath.sleeve.aead import AEGIS, CHACHA
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import (
     VERSION_0_6_0,
     VERSION_0_7_0,
@@ -35,7 +36,7 @@ from tests.support.releases import (
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnur{os.getpid()}"
 PASSWORDS = {"fastdp": "", "sleeve": "correct horse battery"}
 CPU_FLAGS = {"A": "aes avx", "B": "aes"}

@@ -18,10 +18,11 @@ from adapters.command.lab.file import LabError
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnw{os.getpid()}"
 TWO = lab_file(NAME, "AB", launch=consensus(2), containers=("A.a1", "A.a2", "B.b1"))
 GREEDY = """

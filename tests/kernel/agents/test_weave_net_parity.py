@@ -14,9 +14,10 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnp{os.getpid()}"
 ONE = lab_file(
     NAME,

@@ -13,10 +13,11 @@ import pytest
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared.agent_client import send_request
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_contains
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnb{os.getpid()}"
 SEEDS = ",".join(peer_name(NAME, host) for host in ("A", "B"))
 TEXT = lab_file(NAME, "ABC", launch=("--ipalloc-range", "10.32.0.0/28", "--ipalloc-init", f"seed={SEEDS}"))

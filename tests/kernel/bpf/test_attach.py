@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import os
-
-import pytest
-
 from datapath.bpf import tc_filters
 from datapath.bpf.attach import attach_program
 from datapath.bpf.tc_filters import INGRESS
 from tests.kernel.bpf.empty_maps import program_returning
 from tests.kernel.new_namespace import ETH0, in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

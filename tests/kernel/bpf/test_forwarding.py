@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ipaddress
 import json
-import os
 import re
 import select
 import signal
@@ -41,8 +40,9 @@ from tests.kernel.datapath_world import (
     pair,
     sh,
 )
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 
 

@@ -12,8 +12,9 @@ from core.kernel.anti_spoofing import ReservedMacs
 from datapath.bpf import syscall
 from datapath.bpf.mac_maps import NAMES, TAKEN, MacMaps
 from tests.kernel.bpf.empty_maps import ENTRIES_MAX, small_maps
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF needs root")
+pytestmark = NEEDS_PRIVILEGES
 A, B, C, OTHER = "02:00:00:00:0a:01", "02:00:00:00:0b:01", "02:00:00:00:0c:01", "02:00:00:00:0a:02"
 
 

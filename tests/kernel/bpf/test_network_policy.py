@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import os
 import select
 import socket
 import time
@@ -50,6 +49,7 @@ from tests.kernel.policy_world import (
     rule,
 )
 from tests.kernel.services_world import GATEWAY
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
 BIG = 5_000
@@ -62,7 +62,7 @@ DENIED_S = 0.3
 """How long to wait for replies that must not arrive."""
 CLEAR_R0 = bytes([0xB7, 0, 0, 0, 0, 0, 0, 0])
 """The eBPF instruction `r0 = 0`."""
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture(scope="module")

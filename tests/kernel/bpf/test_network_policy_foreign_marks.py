@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -11,8 +10,9 @@ from core.kernel.nat_objects import Listener, NatRules
 from tests.kernel.datapath_world import sh
 from tests.kernel.policy_world import DENY_ALL, ONE, PORTS, THREE, PolicyWorld
 from tests.kernel.services_world import GATEWAY, RANGE
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 OTHER = """table ip other {
     chain early { type filter hook prerouting priority -200; iifname to8 meta mark set 0xffff0f00; }
     chain back { type filter hook prerouting priority -200; iifname to9 meta mark set 0x8000000; }

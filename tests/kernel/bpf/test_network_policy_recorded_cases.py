@@ -6,7 +6,6 @@ packets.
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 import time
@@ -30,9 +29,10 @@ from core.policy.compiler import Tables
 from core.policy.model import PROTOCOLS
 from datapath.netns import run_in
 from tests.kernel.datapath_world import MEMBERSHIP, MTU, PORT, Host, Namespace, devices, link_hosts
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.unit.core.policy.recorded_cases import RECORDED, follow
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 CASES = (*RECORDED["cases"][::15], *RECORDED["cases"][171:178:3])
 """A sample of the scenarios, including some that change policies and labels."""
 LOCAL_EXPERIMENT = 0x88B5 + 1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ctypes
-import os
 import socket
 import struct
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from datapath.bpf import syscall
 from datapath.bpf.policy_maps import PortPolicy
 from datapath.bpf.programs import Programs
 from datapath.netlink import interfaces
+from tests.support.marks import NEEDS_PRIVILEGES
 
 PROG_TEST_RUN = 10
 RUN = struct.Struct("<IIIIQQ")
@@ -29,7 +29,7 @@ TCP, UDP = 6, 17
 MORE_FRAGMENTS = 0x2000
 FLOW_KEY_SIZE, FLOW = 40, struct.Struct("<IIII")
 """`struct flow_key`, and `struct flow`, whose second field is when the connection was last used."""
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="loading eBPF programs needs root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 import random
 from collections.abc import Iterator
 from dataclasses import replace
@@ -38,8 +37,9 @@ from sim.checks.policies import TESTED_PORTS
 from sim.world.packet_filter import Packet
 from sim.world.packets import EVERYBODY, Arp
 from tests.kernel.bpf.twin_world import HOSTS, Edges, Twins, mac_of
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 LINE: Edges = ((0, 1), (1, 2), (2, 3))
 TRIANGLE: Edges = ((0, 1), (1, 2), (0, 2), (2, 3))

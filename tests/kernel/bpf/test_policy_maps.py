@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -19,8 +18,9 @@ from core.kernel.policy_objects import (
 )
 from datapath.bpf.policy_maps import NAMES, PolicyMaps, PortPolicy
 from tests.kernel.bpf.empty_maps import small_maps
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF needs root")
+pytestmark = NEEDS_PRIVILEGES
 SET, CLASS = SetId(0xFFFF_FFFF), ClassId(7)
 
 

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import struct
 from contextlib import closing
 from unittest.mock import patch
 
-import pytest
-
 from datapath.bpf import syscall
 from datapath.bpf.programs import Programs
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="loading eBPF programs needs root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_forgetting_an_interface_takes_few_system_calls_however_many_macs_were_learned() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 
 import pytest
@@ -14,8 +13,9 @@ from datapath.bpf.tc_filters import EGRESS, INGRESS
 from datapath.netlink import changes
 from tests.kernel.bpf.empty_maps import program_returning
 from tests.kernel.new_namespace import ETH0, in_new_namespace
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.mark.parametrize("index", [ETH0, 999], ids=["without hooks", "missing"])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 import subprocess
 import sys
@@ -18,8 +17,9 @@ from core.kernel.objects import OverlayFirewall, Tap, Verb
 from datapath.bpf import tc_filters
 from datapath.netlink import changes
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 OVERLAY = f"vxlan-{PORT}"
 HEADERS = 28

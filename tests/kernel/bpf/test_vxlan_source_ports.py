@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -14,8 +13,9 @@ from datapath.checks import diagnostics
 from datapath.firewall import conntrack
 from datapath.netns import run_in
 from tests.kernel.datapath_world import PORT, Host, Namespace, ipv6_underlay, pair
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 World = tuple[Host, Host, tuple[str, str]]
 FLOWS = 600
 PORTS_MIN, PORTS_MAX = 16, 64

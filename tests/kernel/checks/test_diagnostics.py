@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from adapters.command.lab.hosts import Lab
@@ -12,8 +10,9 @@ from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat
 from datapath.netns import run_in
 from tests.kernel.checks.doctor_lab import RANGE, diagnose, finding_text, run_on_a
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import socket
 import time
 from contextlib import ExitStack
@@ -17,8 +16,9 @@ from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat
 from datapath.netns import run_in
 from tests.kernel.checks.doctor_lab import RANGE, finding_text, run_on_a
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def expose(lab: Lab) -> None:

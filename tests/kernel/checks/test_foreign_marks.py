@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from adapters.command.lab.hosts import Lab
@@ -11,8 +9,9 @@ from core.health.diagnostic import WARNING
 from datapath.checks.foreign_marks import mark_findings
 from datapath.netns import run_in
 from tests.kernel.checks.doctor_lab import finding_text, run_on_a
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def mark_results(lab: Lab) -> list[str]:

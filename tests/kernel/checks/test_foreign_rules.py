@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 import subprocess
 import sys
 
 import pytest
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("iptables-nft"), reason="needs root and iptables")
+from tests.support.marks import NEEDS_PRIVILEGES
+
+pytestmark = [
+    NEEDS_PRIVILEGES,
+    pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
+]
 CHECK = "from datapath.checks.foreign_rules import foreign_findings as f; print(*f('weave', 6784, [4]))"
 RULES = {
     "none": "",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -11,8 +10,9 @@ import pytest
 from core.kernel.objects import ContainerAddress, ContainerVeth, Done, KernelObject, Op, Verb
 from core.kernel.plan import plan
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture

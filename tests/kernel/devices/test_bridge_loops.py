@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from pathlib import Path
 
@@ -11,9 +10,10 @@ import pytest
 from datapath.devices import bridge_loops
 from datapath.devices.bridge_loops import LoopDetector
 from tests.kernel.new_namespace import in_new_namespace, run, show
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def states() -> dict[str, str]:

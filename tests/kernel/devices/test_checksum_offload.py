@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
-
-import pytest
 
 from datapath.devices import checksum_offload
 from datapath.sleeve.frame import IPV4, checksum
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def sends_complete_checksums() -> bool:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from contextlib import closing
 
@@ -15,8 +14,9 @@ from datapath.devices import dns_port
 from datapath.kernel_errors import ObjectConflict
 from datapath.netlink.interfaces import find, index_of
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PORT = DnsPort("weave-dns", "weave", 1376, (DNS_SERVER,))
 
 

@@ -11,10 +11,11 @@ import pytest
 
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 RANGE = "10.32.0.0/24,fd00:10:32::/64"
 CONTAINERS = ("first", "second", "third", "claimer", "stranger")
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from datapath.bpf import tc_filters
@@ -12,8 +10,9 @@ from datapath.devices import gateway_link
 from datapath.netlink.interfaces import find, index_of
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import select
 
 import pytest
 
 from datapath.devices import host_addresses
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.mark.parametrize(("address", "flags"), [("192.0.2.1", ""), ("fd00::1", "nodad")])

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import errno
-import os
 
 import pytest
 
 from datapath.devices import ipv6
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(
-    os.geteuid() != 0 or not ipv6.SETTINGS.exists(), reason="this needs root, and a kernel with IPv6"
-)
+pytestmark = [NEEDS_PRIVILEGES, pytest.mark.skipif(not ipv6.SETTINGS.exists(), reason="this kernel has no IPv6")]
 
 
 @in_new_namespace

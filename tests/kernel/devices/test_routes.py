@@ -11,8 +11,9 @@ import pytest
 
 from datapath.devices.routes import read_underlay
 from datapath.netns import run_in
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NETNS = f"wnm{os.getpid()}"
 
 

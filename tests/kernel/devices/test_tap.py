@@ -15,8 +15,9 @@ from datapath.devices import tap
 from datapath.sleeve import tap as sleeve_tap
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint, link_hosts
 from tests.kernel.sleeve_world import PROBE_ETHERTYPE, SLEEVE_TAP, await_carrier, frame, open_tap, read, sniff, write
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 OUTER_SIZE = 14 + 20 + 8 + 8
 """The size of the outer Ethernet, IPv4, UDP and VXLAN headers."""
 DONT_FRAGMENT = 0x4000

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import os
-
-import pytest
-
 from core.kernel.anti_spoofing import AgentPortFirewall
 from datapath.firewall import agent_ports, nftables
 from datapath.firewall.agent_ports import ContainerBridges
 from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.firewall.commands import run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PORTS = AgentPortFirewall(6783, ("192.0.2.7",))
 
 

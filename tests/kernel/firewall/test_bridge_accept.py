@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from pathlib import Path
 
@@ -11,8 +10,9 @@ import pytest
 from datapath.firewall import bridge_accept, iptables_accept
 from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import select
 import socket
 
@@ -11,9 +10,10 @@ import pytest
 from core.defaults import DNS_SERVER_HOST_PORT
 from datapath.firewall import dns_redirect
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 OURS, OTHER = "127.0.0.2", "127.0.0.3"
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import subprocess
 import sys
@@ -12,9 +11,10 @@ import pytest
 
 from core.defaults import DNS_PORT, DNS_RELAY_SOURCE, DNS_SERVER, DOCKER_DNS_SERVER
 from datapath.firewall import dns_relay
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 MODULE = "tests.kernel.firewall.test_dns_relay"
 UNKNOWN_FLAG = 1 << 30
 """Every kernel rejects it, as Linux 5.10 rejects the owner flag."""

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import socket
-
-import pytest
 
 from datapath.firewall import docker_bridge_dns
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from dataclasses import replace
 
@@ -12,8 +11,9 @@ from core.kernel.policy_objects import EgressFirewall, EgressRule, EgressRules, 
 from datapath.firewall import egress_policy
 from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.new_namespace import in_new_namespace, run, show
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from datapath.firewall import iptables_accept
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 BLOCK, CATCH_ALL = "-A FORWARD -s 192.0.2.0/24 -j DROP", "-A FORWARD -j DROP"
 
 

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
-
-import pytest
 
 from datapath.firewall import loopback
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def routes_loopback_clients() -> bool:

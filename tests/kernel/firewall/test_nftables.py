@@ -6,14 +6,13 @@ import os
 import shutil
 from pathlib import Path
 
-import pytest
-
 from datapath.firewall import agent_ports
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 FAILING_NFT = """#!/bin/sh
 if [ -e "$0.fails" ]; then echo "Error: Could not process rule: Cannot allocate memory" >&2; exit 1; fi
 exec {nft} "$@"

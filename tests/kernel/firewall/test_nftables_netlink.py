@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 
 from datapath.firewall.nftables_netlink import FAMILIES, delete_table, has_table
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.mark.parametrize("family", FAMILIES)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,8 +22,9 @@ from tests.kernel.firewall.vxlan_injection import (
     security_objects,
     sends_as,
 )
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 World = tuple[Host, Host, tuple[str, str]]
 UNSUPPORTED = "Operation not supported"
 

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import os
-
-import pytest
-
 from datapath.firewall import retired_tables
 from tests.kernel.datapath_world import Namespace
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_table_of_version_0_7_0_is_removed(host: Namespace) -> None:

@@ -13,9 +13,10 @@ from datapath.bpf.programs import Programs
 from datapath.bpf.translated_connections import FLOW_SIZE, KEY_SIZE, NAME
 from datapath.migration.adopted_connections import adopt
 from tests.kernel.new_namespace import ETH0, in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 POD, STRANGER, SERVER, SERVICE = "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5"
 
 

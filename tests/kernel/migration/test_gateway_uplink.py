@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,9 +12,10 @@ from datapath.migration import gateway_uplink
 from datapath.netlink.interfaces import find, index_of
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 from dataclasses import replace
 
@@ -15,9 +14,10 @@ from datapath.migration import pod_adoption
 from datapath.netlink.interfaces import find_created
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NODE, POD = "10.32.0.1", "10.32.0.2"
 
 

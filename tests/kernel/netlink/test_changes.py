@@ -13,8 +13,9 @@ from datapath.bpf import syscall, tc_filters
 from datapath.devices import bandwidth_limits, host_addresses, ipv6
 from datapath.netlink import changes, interfaces
 from tests.kernel.new_namespace import ETH0, in_new_namespace, run, show
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import threading
 import time
@@ -20,8 +19,9 @@ from datapath import netns
 from datapath.devices import container_interfaces
 from datapath.devices.routes import underlay_mtu
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 CONTAINERS = 4
 DOCTOR_S = 5.0
 """The limit on CPU time for a host with 500 interfaces."""

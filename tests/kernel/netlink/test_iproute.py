@@ -15,8 +15,9 @@ from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupt
 from datapath import kernel_errors
 from datapath.netlink import changes, client, iproute
 from tests.kernel.new_namespace import ETH0, in_new_namespace, show
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

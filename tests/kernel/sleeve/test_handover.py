@@ -20,8 +20,9 @@ from datapath.sleeve.neighbour import RECONNECT_MS
 from datapath.sleeve.tunnels import LINGER_MS
 from tests.kernel.sleeve.traffic import Pings
 from tests.kernel.sleeve.worker_world import SECRET, SleeveHost, pair, tunnel
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NEXT_SESSION, THIRD_SESSION = "fedcba9876543210", "0011223344556677"
 DROP_MTU_PROBES = "table ip mtu { chain input { type filter hook input priority 0; udp length > 1450 drop; }; }"
 BUSY_S = 2.0

@@ -34,9 +34,10 @@ from tests.kernel.hostile_world import (
     resident_kb,
     vxlan,
 )
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 KINDS = ("random", "truncated", "replayed", "reordered", "forged")
 COUNT = 250_000
 """Datagrams per kind, port and pair of hosts."""

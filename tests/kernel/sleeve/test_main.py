@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import pytest
-
 from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
 from tests.kernel.sleeve.worker_world import TAP, SleeveHost
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_sleeve_process_has_no_secret_in_its_cmdline_and_dumps_no_core(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import random
 import socket
 import struct
@@ -35,8 +34,9 @@ from tests.kernel.sleeve_world import (
     too_big,
     write,
 )
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 PROBE = str(Path(__file__).parents[2] / "support" / "probe.py")
 UNKNOWN_MAC = "02:00:00:00:77:01"
 MACS = {number: f"02:00:00:00:02:{number:02x}" for number in (1, 2, 3)}

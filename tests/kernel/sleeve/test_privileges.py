@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import replace
 from pathlib import Path
-
-import pytest
 
 from datapath.sleeve.privileges import USER
 from datapath.sleeve.spare_sockets import POOL_SIZE
 from tests.kernel.sleeve.traffic import ping
 from tests.kernel.sleeve.worker_world import SleeveHost, tunnel
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_sleeve_process_is_unprivileged_and_gets_sockets_from_the_agent(

@@ -6,15 +6,14 @@ import os
 import signal
 import time
 
-import pytest
-
 from core.events import PathDown, PathUp
 from core.mesh.transports.transport_selection import PROBER
 from tests.kernel.datapath_world import sh
 from tests.kernel.sleeve.traffic import ping
 from tests.kernel.sleeve.worker_world import MTU_ON_1500, SECRET, UDP_PORT, SleeveHost, tunnel
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_both_ends_report_the_path_up_with_its_mtu(hosts: tuple[SleeveHost, SleeveHost]) -> None:

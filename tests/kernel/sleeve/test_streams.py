@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import socket
 import threading
@@ -17,8 +16,9 @@ from datapath.sleeve import keys
 from tests.kernel.datapath_world import sh
 from tests.kernel.sleeve.traffic import Pings, ping, transfer
 from tests.kernel.sleeve.worker_world import SECRET, SESSION, TAP, SleeveHost, tunnel, wire
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 TCP_PORT = 16_783
 """The listener's TCP port. It differs from the sleeve's port, as behind NAT port forwarding."""
 TAG = keys.tag(SESSION, keys.DIALLER)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 
 import pytest
@@ -11,9 +10,10 @@ from datapath.netlink.interfaces import find
 from datapath.sleeve.frame import NO_OFFLOAD
 from datapath.sleeve.tap import is_gone, open_tap
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 ETHERTYPE = 0x88B5
 FRAME = (b"\xff" * 6 + b"\2" * 6 + ETHERTYPE.to_bytes(2)).ljust(60, b"x")
 

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import random
 import socket
 import time
 from pathlib import Path
 
-import pytest
-
 from tests.kernel.datapath_world import sh
 from tests.kernel.sleeve.traffic import ping, transfer
 from tests.kernel.sleeve.worker_world import MTU_ON_1500, TAP, UDP_PORT, SleeveHost
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def test_small_full_mtu_and_fragmented_packets_cross_the_tunnel(hosts: tuple[SleeveHost, SleeveHost]) -> None:

@@ -12,8 +12,9 @@ from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs
 from datapath.sleeve.probes.counters import TRAFFIC, Counters, possible_cpus
 from tests.kernel.new_namespace import ETH0, in_new_namespace
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="eBPF and network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
@@ -12,8 +11,9 @@ from core.kernel.ifnames_and_macs import host_ifname
 from datapath.devices import container_interfaces, exposed_addresses
 from datapath.netlink.interfaces import find_created
 from tests.kernel.datapath_world import Namespace, sh
+from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture

@@ -1,0 +1,10 @@
+"""Marks for tests that not every machine can run."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.privileges import why_unprivileged
+
+NEEDS_PRIVILEGES = pytest.mark.skipif(bool(why_unprivileged()), reason=why_unprivileged())
+"""For tests that create namespaces or mounts, or load eBPF programs."""
