@@ -29,9 +29,11 @@ jobs:
     container:
       image: debian:12
       # The tests create namespaces, load eBPF programs and run Docker, whose overlay storage needs real filesystems.
-      options: --privileged --init --cgroupns=host --volume /tmp --volume /var/cache
+      options: --privileged --init --cgroupns=host --volume /tmp --volume /var/cache --volume /lib/modules:/lib/modules:ro
     steps:
-      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make procps systemd
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git kmod make systemd
+      # Tests set its sysctls, and the runner's Docker loads it only when a network needs it.
+      - run: modprobe br_netfilter
       - uses: actions/checkout@v7
         with:
           # Compatibility tests run the code of earlier releases.
