@@ -8,7 +8,8 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: test test-system test-compatibility test-machines test-migration test-full-node test-passwords test-release
 .PHONY: soak chaos lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
-.PHONY: setup constraints demo demo-compose play kubernetes bench mutants bpf docs image deb docker-plugin release clean
+.PHONY: demo demo-sim demo-compose play
+.PHONY: setup privileges constraints kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
 RESULTS := build/test-results
 # Workers take whole files, which share fixtures, in the order that tests/conftest.py gives them.
@@ -16,24 +17,28 @@ BY_FILE := --dist=loadfile --no-loadscope-reorder
 KUBERNETES := $(PY) -m tests.kubernetes.programs
 COMPUTE := tests/arch tests/laws tests/sim tests/unit
 SETUP_FILES := setup.sh pyproject.toml constraints.txt
-# Without root the Debian packages are not installed, so a later run as root must set up again.
-READY_QUICK := $(VENV)/.ready-quick-$(shell id -u)
+# $(READY)-LEVEL records that setup.sh has installed that level. Without root the Debian packages are not installed, so
+# each user has their own records. Every level includes the simulator's, which any user can then run.
+READY := $(VENV)/.ready-$(shell id -u)
+READY_SIM := $(VENV)/.ready-sim
+PROBE := tests/support/privileges.sh
 
-setup: $(VENV)/.ready
+setup: $(READY)-build
 
-$(VENV)/.ready: $(SETUP_FILES)
-	@./setup.sh $(VENV)
-	@touch $@
-
-$(READY_QUICK): $(SETUP_FILES)
-	@./setup.sh $(VENV) quick
-	@touch $@
-
-$(VENV)/.ready-test $(VENV)/.ready-release $(VENV)/.ready-machines: $(VENV)/.ready-%: $(SETUP_FILES)
+$(READY)-%: $(SETUP_FILES)
 	@./setup.sh $(VENV) $*
-	@touch $@ $(VENV)/.ready
+	@touch $@ $(READY_SIM)
 
-lint: $(READY_QUICK)
+$(READY_SIM): $(SETUP_FILES)
+	@./setup.sh $(VENV) sim
+	@touch $@
+
+# The first prerequisite of the targets that would otherwise skip nearly everything, and pass.
+privileges:
+	@reason=$$($(PROBE)) || { echo "make: these tests create network namespaces, but $$reason." \
+		"Run them as root on a Linux host, or in a privileged container; 'make test' runs anywhere." >&2; exit 1; }
+
+lint: $(READY)-quick
 	$(VENV)/bin/ruff format --check --quiet .
 	$(VENV)/bin/ruff check --quiet .
 	$(VENV)/bin/mypy
@@ -58,15 +63,15 @@ test: lint
 
 # The lines and branches that the unit tests reach in their own process: build/coverage/index.html. Not a gate.
 TESTS := tests/unit
-coverage: $(READY_QUICK)
+coverage: $(READY)-quick
 	$(PY) -m coverage run -m pytest --target=test $(TESTS)
 	@$(PY) -m coverage html
 	@$(PY) -m coverage report --format=total | sed 's/.*/coverage: &% of lines and branches/'
 
 # `test-system` has all other tests of CI, and `test-compatibility` the nightly ones. Each runs in three parallel parts.
 # Tests of kernels and daemons mostly wait; the rest yield the CPU to them.
-test-compatibility: $(VENV)/.ready-machines
-test-system test-compatibility: $(VENV)/.ready-test
+test-compatibility: $(READY)-machines
+test-system test-compatibility: privileges $(READY)-test
 	@rm -rf $(RESULTS)/$@
 	@$(MAKE) --no-print-directory --jobs=3 --keep-going TARGET=$@ \
 		system-kernel-then-kubernetes system-daemons system-compute; \
@@ -93,27 +98,27 @@ system-daemons:
 	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) --numprocesses=2 $(BY_FILE))
 
 # The Debian package on whole virtual machines: README's commands, ESP, reboots and arm64. Not in CI.
-test-machines: $(VENV)/.ready-machines
+test-machines: privileges $(READY)-machines
 	$(call run-once,tests/machines)
 
 # Migration from a real Weave Net, whose programs are in $WEAVE_NET_DIR. Not in CI.
-test-migration: $(VENV)/.ready-machines $(VENV)/.ready-test
+test-migration: privileges $(READY)-machines $(READY)-test
 	$(call run-once,tests/migration)
 
 # Every simulator profile on fresh seeds, for MINUTES in total or for SEEDS seeds each. FIRST_SEED repeats a run.
 MINUTES := 20
-soak: $(READY_QUICK)
+soak: $(READY)-quick
 	$(PY) -m tests.soak --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED))
 
 # Random Docker commands and faults on real hosts, on fresh seeds, with the variables of `soak` and ROUNDS faults per seed.
 # DOCKER is `installed` or `newest`. FEATURES and FAULTS replace the seed's choices. Needs root.
-chaos: $(VENV)/.ready-test
+chaos: privileges $(READY)-test
 	$(PY) -m tests.chaos --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED)) \
 		$(if $(ROUNDS),--rounds=$(ROUNDS)) $(if $(DOCKER),--docker=$(DOCKER)) \
 		$(if $(FEATURES),--features=$(FEATURES)) $(if $(FAULTS),--faults=$(FAULTS))
 
 # 110 pods on one node, and an agent that restarts while pods come and go. Not in CI.
-test-full-node: kubernetes
+test-full-node: privileges kubernetes
 	$(PY) -m pytest tests/kubernetes/full_node.py --durations=12
 
 # A hundred simulated hosts and two real ones change their password; takes some minutes. Not in CI.
@@ -130,34 +135,41 @@ constraints:
 	rm -rf build/constraints
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
+# Where root may not create namespaces, as in an ordinary container, the hosts run in User-Mode Linux.
 demo:
 	@demo/requirements.sh $@ $(VENV)
-	@$(MAKE) --no-print-directory --silent setup
-	@$(PY) -m demo.checks
+	@if $(PROBE) >/dev/null; then level=runtime module=checks; else level=guest module=in_guest; fi; \
+		$(MAKE) --no-print-directory --silent $(READY)-$$level && exec $(PY) -m demo.$$module
+
+# A partition and its healing in the simulator, with a timeline in build/. Needs only Python.
+demo-sim:
+	@demo/requirements.sh $@ $(VENV)
+	@$(MAKE) --no-print-directory --silent $(READY_SIM)
+	@$(PY) -m demo.simulation
 
 # The same hosts, left running to try things on.
 play:
 	@demo/requirements.sh $@ $(VENV)
-	@$(MAKE) --no-print-directory --silent setup
+	@$(MAKE) --no-print-directory --silent $(READY)-runtime
 	@$(PY) -m demo.play
 
 # Two Compose projects on three hosts with Docker, through a partition and a power cut. Needs root.
 demo-compose:
 	@demo/requirements.sh $@ $(VENV)
-	@$(MAKE) --no-print-directory --silent $(READY_QUICK)
+	@$(MAKE) --no-print-directory --silent $(READY)-docker
 	@$(PY) -m demo.compose
 
 # Cache the programs for tests/kubernetes: downloaded if micromamba is installed, otherwise built in some minutes.
-kubernetes: $(VENV)/.ready-test
+kubernetes: $(READY)-test
 	$(KUBERNETES)
 
 # Speed and size, as a table and as bench/results/*.json. Needs root and takes some minutes.
-bench: $(VENV)/.ready-test
+bench: privileges $(READY)-test
 	$(PY) -m bench.run
 
 # Mutation testing: inject known bugs, and check that the stored scenario or the named test detects each.
 # ONLY names some mutants. SEARCH is the number of seeds in which to look for a scenario where none detects its mutant.
-mutants: $(READY_QUICK)
+mutants: $(READY)-quick
 	$(PY) -m tests.mutants --jobs=$(shell nproc) $(addprefix --only=,$(ONLY)) $(addprefix --search=,$(SEARCH))
 
 # Recompile the eBPF programs. The object file is in the repository, so installing needs no compiler.
@@ -182,7 +194,7 @@ docker-plugin: setup
 	$(PY) packaging/docker_plugin.py
 
 # All files of a release for x86-64 and arm64, with an apt index, SBOMs and checksums: build/release.
-release: $(VENV)/.ready-release
+release: $(READY)-release
 	$(PY) packaging/release.py
 
 # Check the files of the release. Then build it again from scratch in another directory, and compare.

@@ -2,15 +2,21 @@
 # Install the Debian packages and the virtual environment that the make targets need. Idempotent.
 #
 # Usage: ./setup.sh VENV_DIRECTORY [LEVEL]
+#   sim        only the simulator's two Python libraries, for `make demo-sim`
+#   runtime    only what the agent needs, for `make demo` and `make play`
+#   guest      runtime, and User-Mode Linux, for `make demo` in an unprivileged container
+#   docker     runtime, and Docker, for `make demo-compose`
 #   quick      only what `make test` needs
-#   build      the default: for the demo, the manual, and building packages and images
+#   build      the default: for the manual, and building packages and images
 #   test       build, and what `make test` and `make test-system` need
 #   release    build, and the emulator that checks the image of the other architecture
 #   machines   release, and the emulators for `make test-machines` and `make test-compatibility`
 #
+# A level only adds packages, so levels can follow each other in any order.
 # Without root it lists the missing Debian packages and continues; tests that need them are skipped.
-set -eu
-venv=${1:?usage: ./setup.sh VENV_DIRECTORY [quick|build|test|release|machines]}
+set -euf
+levels="sim|runtime|guest|docker|quick|build|test|release|machines"
+venv=${1:?usage: ./setup.sh VENV_DIRECTORY [$levels]}
 level=${2:-build}
 
 # step TEXT COMMAND...: run a quiet command, printing a dot every second.
@@ -49,26 +55,37 @@ is_installed() {
 # Each entry is PROGRAM:PACKAGE or PATH:PACKAGE.
 agent="ip:iproute2 ping:iputils-ping nft:nftables"
 build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
-quick="dockerd:docker.io busybox:busybox-static iptables-nft:iptables openssl:openssl"
+docker="dockerd:docker.io busybox:busybox-static iptables-nft:iptables"
+quick="$docker openssl:openssl sysctl:procps"
 system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
-    gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl"
+    gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl dpkg-source:dpkg-dev"
 # User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
-[ "$(uname -m)" != x86_64 ] || system="$system linux.uml:user-mode-linux"
+guest=
+[ "$(uname -m)" != x86_64 ] || guest=linux.uml:user-mode-linux
 release="qemu-aarch64-static:qemu-user-static"
 machines="qemu-system-x86_64:qemu-system-x86 qemu-system-aarch64:qemu-system-arm mmdebstrap:mmdebstrap
     debugfs:e2fsprogs ssh:openssh-client systemctl:systemd tcpdump:tcpdump"
 
-extra=dev
+requirements="--editable=.[dev]"
 case $level in
-quick) wanted="$agent $quick" extra=test ;;
+sim) wanted='' requirements="msgpack sortedcontainers" ;;
+runtime) wanted=$agent requirements=--editable=. ;;
+guest) wanted="$agent $guest" requirements=--editable=. ;;
+docker) wanted="$agent $docker" requirements=--editable=. ;;
+quick) wanted="$agent $quick" requirements="--editable=.[test]" ;;
 build) wanted="$agent $build" ;;
-test) wanted="$agent $build $quick $system" ;;
+test) wanted="$agent $build $quick $system $guest" ;;
 release) wanted="$agent $build $release" ;;
 machines) wanted="$agent $build $release $machines" ;;
-*) echo "setup: unknown level '$level'; use quick, build, test, release or machines" >&2 && exit 2 ;;
+*) echo "setup: unknown level '$level'; use one of $levels" >&2 && exit 2 ;;
 esac
+
+if [ -e "$venv" ] && [ ! -w "$venv" ]; then
+    echo "setup: $venv belongs to another user; repeat the command with sudo, or run 'sudo chown -R $(id -un) .'" >&2
+    exit 1
+fi
 
 missing=
 for entry in $wanted; do
@@ -100,7 +117,8 @@ elif [ -n "$missing" ]; then
 fi
 
 [ -x "$venv/bin/python" ] || step "creating $venv" $python -m venv "$venv"
+# shellcheck disable=SC2086  # one word per requirement
 step "installing Python packages, which takes up to a minute" \
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -c constraints.txt -e ".[$extra]"
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -c constraints.txt $requirements
 # With cached bytecode an agent starts in half the time, even where Python may not write the cache.
 env -u PYTHONDONTWRITEBYTECODE "$venv/bin/python" -m compileall -q crdt core datapath adapters sim

@@ -34,7 +34,8 @@ DEVICE = "ethwe"
 GROUP = "224.1.2.3"
 BROADCAST = "255.255.255.255"
 PORT = 5300
-CONVERGE_TIMEOUT_S = 60.0
+TIMEOUT_S = 300.0
+"""The limit for one step. It takes seconds, or minutes in User-Mode Linux on a busy machine."""
 POLL_S = 0.2
 # Longer than any relay delay, so that late duplicates are counted too.
 SETTLE_S = 0.5
@@ -42,16 +43,20 @@ TCP_SECONDS = 3
 PING_INTERVAL_S = 0.001
 # How long the ping runs before and after a disruption.
 STRIKE_AFTER_S = 1.0
-PROCESS_TIMEOUT_S = 60.0
 IS_VERBOSE = os.environ.get("VERBOSE", "") not in ("", "0")
+IN_GUEST = "WEAVE_DEMO_IN_GUEST"
+"""The environment variable that `in_guest.py` sets."""
+IS_IN_GUEST = IN_GUEST in os.environ
 CONCLUSION = """
 All checks passed in {seconds:.0f} s. Containers on three hosts reach each other by address and by name, without a
 central server. Packets flow while an agent is down. Both sides of a partition keep working, and merge when it heals.
 
-Next:  make demo-compose     two Compose projects on three Docker hosts, through a partition and a power cut
-       make play             the same hosts stay running, with the web UI
-       make demo VERBOSE=1   also shows the output of 'weave status' on each host
+Next:  make demo VERBOSE=1   also shows the output of 'weave status' on each host
+       make demo-sim         a partition in the simulator, with a timeline of every message
        README.md             two containers on your own hosts"""
+WITH_PRIVILEGES = """\
+       make demo-compose     two Compose projects on three Docker hosts, through a partition and a power cut
+       make play             the same hosts stay running, with the web UI"""
 
 
 class Demo:
@@ -106,7 +111,7 @@ class Demo:
         for args in (("status",), ("status", "connections"), ("status", "peers"), ("status", "ipam"), ("ps",)):
             title(f"weave {' '.join(args)}")
             for host in HOSTS:
-                done = self.lab.run(host, "weave", *args, timeout_s=PROCESS_TIMEOUT_S)
+                done = self.lab.run(host, "weave", *args, timeout_s=TIMEOUT_S)
                 print(f"  [{host}]\n{done.stdout.strip()}", flush=True)
                 if done.returncode or not done.stdout.strip():
                     self.check(f"weave {' '.join(args)} on {host}", False, done.stderr.strip() or "no output")
@@ -127,14 +132,14 @@ class Demo:
         running = [(a, b, self.lab.start(a, "ping", "-c3", "-i0.2", "-W1", "-q", self.addresses[b])) for a, b in pairs]
         lost = []
         for a, b, process in running:
-            output, _ = process.communicate(timeout=PROCESS_TIMEOUT_S)
+            output, _ = process.communicate(timeout=TIMEOUT_S)
             if "3 received" not in output or "duplicates" in output:
                 lost.append(f"{a}→{b}")
         self.check(f"{text} ({len(pairs)} pairs)", not lost, f"failed: {' '.join(lost)}" if lost else "0 lost")
 
     def ping_name(self, name: str) -> None:
         """Ping a container on C by its DNS name, from A."""
-        until, address = time.monotonic() + CONVERGE_TIMEOUT_S, self.addresses[f"C.{name}"]
+        until, address = time.monotonic() + TIMEOUT_S, self.addresses[f"C.{name}"]
         while (done := self.lab.run("A.a1", "ping", "-c1", "-W1", name)).returncode and time.monotonic() < until:
             time.sleep(POLL_S)
         is_answered = done.returncode == 0 and f"({address})" in done.stdout
@@ -157,7 +162,7 @@ class Demo:
         received = {}
         for receiver, listener in listeners.items():
             listener.terminate()
-            output, errors = listener.communicate(timeout=PROCESS_TIMEOUT_S)
+            output, errors = listener.communicate(timeout=TIMEOUT_S)
             received[receiver] = json.loads(output) if output.strip() else {"nothing": errors}
         for kind in ("broadcast", "multicast"):
             wrong = [
@@ -176,16 +181,18 @@ class Demo:
         assert sink.stdout is not None
         sink.stdout.readline()
         done = self.lab.run(
-            "A.a1", *PROBE, "pour", self.addresses["C.c1"], str(PORT), str(TCP_SECONDS), timeout_s=PROCESS_TIMEOUT_S
+            "A.a1", *PROBE, "pour", self.addresses["C.c1"], str(PORT), str(TCP_SECONDS), timeout_s=TIMEOUT_S
         )
         if done.returncode:
             sink.kill()
             self.check("TCP streams from A to C", False, done.stderr.strip().splitlines()[-1])
             return
-        output, _ = sink.communicate(timeout=PROCESS_TIMEOUT_S)
+        output, _ = sink.communicate(timeout=TIMEOUT_S)
         got = json.loads(output)
         rate = got["bytes"] * 8 / got["seconds"] / 1e9
-        self.check("TCP streams from A to C", got["bytes"] > 0, f"{rate:.2f} Gbit/s over two hops")
+        # The speed of User-Mode Linux says nothing about real hosts.
+        detail = "" if IS_IN_GUEST else f"{rate:.2f} Gbit/s over two hops"
+        self.check("TCP streams from A to C", got["bytes"] > 0, detail)
 
     def strike(self, what: str, act: Callable[[], object]) -> None:
         """Disrupt B during a 1 kHz ping from A to C, and count the lost packets."""
@@ -239,7 +246,7 @@ class Demo:
 
     def wait_for_views(self, is_good: Callable[[dict[str, dict[str, object]]], bool]) -> dict[str, dict[str, object]]:
         """Poll all hosts until their views satisfy `is_good` or the timeout expires. Return the last views."""
-        until = time.monotonic() + CONVERGE_TIMEOUT_S
+        until = time.monotonic() + TIMEOUT_S
         while True:
             views = {host: self.view(host) for host in HOSTS}
             if is_good(views) or time.monotonic() > until:
@@ -248,7 +255,7 @@ class Demo:
 
     def view(self, host: str) -> dict[str, object]:
         """Return a host's view of peers, connections and ranges; empty if its agent does not respond."""
-        done = self.lab.run(host, "weave", "report", timeout_s=PROCESS_TIMEOUT_S)
+        done = self.lab.run(host, "weave", "report", timeout_s=TIMEOUT_S)
         if done.returncode:
             return {}
         report = json.loads(done.stdout)
@@ -295,7 +302,8 @@ def main() -> int:
     signal.signal(signal.SIGTERM, _end)
     begin = time.monotonic()
     file, text = load(LAB_FILE)
-    lab = Lab(file, text=text) if IS_VERBOSE else Lab(file, text=text, say=lambda _: None)
+    # No check needs an exposed host, and User-Mode Linux has no NAT.
+    lab = Lab(file, text=text, say=_print_if_verbose, exposes=False, timeout_s=TIMEOUT_S)
     try:
         title("Starting three hosts in a line, A – B – C, with two containers each")
         with lab:
@@ -316,7 +324,14 @@ def main() -> int:
         print(f"\nThese checks failed: {'; '.join(demo.failures)}. 'make demo VERBOSE=1' shows more.")
         return 1
     print(CONCLUSION.format(seconds=time.monotonic() - begin))
+    if not IS_IN_GUEST:
+        print(WITH_PRIVILEGES)
     return 0
+
+
+def _print_if_verbose(line: str) -> None:
+    if IS_VERBOSE:
+        print(line, flush=True)
 
 
 def _end(_number: int, _frame: FrameType | None) -> None:

@@ -13,7 +13,6 @@ import sys
 import time
 from pathlib import Path
 
-from adapters.command.lab import hosts as lab_hosts
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from datapath.bpf.programs import Programs
@@ -49,7 +48,7 @@ def run_checks(*, password: str = "") -> dict[str, object]:
     """Launch two hosts and return the results of the connectivity checks."""
     if password:
         os.environ["WEAVE_PASSWORD"] = password
-    with Lab(parse(LAB), say=log) as lab:
+    with Lab(parse(LAB), say=log, timeout_s=GUEST_TIMEOUT_S) as lab:
         lab.attach("A", "a1")
         address = lab.attach("B", "b1").partition("/")[0]
         results: dict[str, object] = {"reaches": reaches(lab, address)}
@@ -66,7 +65,6 @@ def run_checks(*, password: str = "") -> dict[str, object]:
 def main() -> None:
     """Run the checks and write the results."""
     out = Path(sys.argv[1])
-    lab_hosts.LAUNCH_TIMEOUT_S = lab_hosts.ATTACH_TIMEOUT_S = GUEST_TIMEOUT_S
     results: dict[str, object] = {"kernel": os.uname().release}
     log(f"kernel {results['kernel']}")
     results["plain"] = run_checks()

@@ -28,10 +28,10 @@ from core.defaults import DNS_DOMAIN, DNS_SERVER
 
 UNDERLAY = ipaddress.IPv4Network("198.18.0.0/15")
 LINK_PREFIX = 30
-# Longer than any launch on a loaded two-core machine; a launch that hangs must not hang the lab.
-LAUNCH_TIMEOUT_S = 60.0
-ATTACH_TIMEOUT_S = 60.0
-SETUP_TIMEOUT_S = 60.0
+COMMAND_TIMEOUT_S = 60.0
+"""Longer than any launch on a loaded two-core machine; a command that hangs must not hang the lab."""
+CAPABILITIES = {"CAP_NET_ADMIN": 12, "CAP_SYS_ADMIN": 21}
+"""What a lab needs, with the bit numbers of linux/capability.h."""
 COPY_NAME = "lab.toml"
 CUT, OFF = "cut", "off"
 """Files in a host's directory that mark it as cut off or as powered off."""
@@ -48,9 +48,21 @@ def _print(line: str) -> None:
 class Lab:
     """A lab created from a lab file. See the module docstring for its lifecycle."""
 
-    def __init__(self, file: LabFile, *, text: str = "", say: Callable[[str], None] = _print) -> None:
-        """Take a validated file, its source text (kept for `weave lab launch`), and a callback for progress
-        messages."""
+    def __init__(
+        self,
+        file: LabFile,
+        *,
+        text: str = "",
+        say: Callable[[str], None] = _print,
+        exposes: bool = True,
+        timeout_s: float = COMMAND_TIMEOUT_S,
+    ) -> None:
+        """Take a validated file, its source text (kept for `weave lab launch`), and a callback for progress messages.
+
+        `exposes` runs `weave expose` on the hosts of a lab with names, which needs a kernel with NAT.
+        """
+        self._exposes = exposes
+        self._timeout_s = timeout_s
         self.file = file
         self._text = text
         self._report_progress = say
@@ -75,6 +87,7 @@ class Lab:
         If any step fails, the lab is removed again. Raises: LabError.
         """
         require_root()
+        _require_capabilities()
         self._require_fresh()
         try:
             if self.file.docker:
@@ -151,7 +164,7 @@ class Lab:
         """Run the hosts' setup commands, launch their agents, and attach their containers."""
         for host in hosts:
             for line in host.setup:
-                result = self.run(host.name, "sh", "-c", line, timeout_s=SETUP_TIMEOUT_S)
+                result = self.run(host.name, "sh", "-c", line, timeout_s=self._timeout_s)
                 if result.returncode:
                     raise LabError(f"host {host.name}: setup '{line}' failed: {result.stderr.strip()}")
         starting = {host: self._start(host, resume=resume) for host in hosts if host.launch is not None}
@@ -188,7 +201,7 @@ class Lab:
         spec = self._container(host, container)
         wanted = addresses or spec.addresses
         path = str(self.namespace(host, container).path)
-        result = self.run(host, "weave", "attach", *wanted, path, timeout_s=ATTACH_TIMEOUT_S)
+        result = self.run(host, "weave", "attach", *wanted, path, timeout_s=self._timeout_s)
         if result.returncode:
             raise LabError(f"weave attach of {host}.{container} failed: {result.stderr.strip()}")
         if self.file.names:
@@ -198,12 +211,13 @@ class Lab:
 
     def _serve_names(self, host: str) -> None:
         """Expose a host, and point its containers at its DNS server."""
-        self._weave(host, "expose")
+        if self._exposes:
+            self._weave(host, "expose")
         resolver = kernel.directory(self.file.name, host) / RESOLVER_NAME
         resolver.write_text(f"nameserver {DNS_SERVER}\nsearch {DOMAIN}\n")
 
     def _weave(self, host: str, *args: str) -> str:
-        result = self.run(host, "weave", *args, timeout_s=ATTACH_TIMEOUT_S)
+        result = self.run(host, "weave", *args, timeout_s=self._timeout_s)
         if result.returncode:
             raise LabError(f"weave {args[0]} on {host} failed: {result.stderr.strip()}")
         return result.stdout.strip()
@@ -240,10 +254,10 @@ class Lab:
     def _finish_launch(self, host: Host, process: subprocess.Popen[str]) -> None:
         log = kernel.directory(self.file.name, host.name) / "launch.log"
         try:
-            status = process.wait(LAUNCH_TIMEOUT_S)
+            status = process.wait(self._timeout_s)
         except subprocess.TimeoutExpired as error:
             process.kill()
-            raise LabError(f"weave launch on {host.name} did not return within {LAUNCH_TIMEOUT_S:.0f} s") from error
+            raise LabError(f"weave launch on {host.name} did not return within {self._timeout_s:.0f} s") from error
         if status:
             raise LabError(f"weave launch on {host.name} failed:\n{log.read_text().strip()}")
         self._report_progress(f"  agent on {host.name} is running")
@@ -350,9 +364,19 @@ class Lab:
 
 
 def require_root() -> None:
-    """Raise LabError unless this process is allowed to create namespaces."""
+    """Raise LabError unless this process runs as root."""
     if os.geteuid():
         raise LabError("a lab creates network namespaces and needs root; try: sudo weave lab …")
+
+
+def _require_capabilities() -> None:
+    """Raise LabError if root may not create namespaces, as in an ordinary container."""
+    effective = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
+    if missing := [name for name, bit in CAPABILITIES.items() if not effective >> bit & 1]:
+        raise LabError(
+            f"a lab creates network namespaces, and root lacks {' and '.join(missing)} here; "
+            "run it on a host, or in a privileged container"
+        )
 
 
 def require_power(host: Namespace) -> None:
