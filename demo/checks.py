@@ -40,13 +40,14 @@ POLL_S = 0.2
 # Longer than any relay delay, so that late duplicates are counted too.
 SETTLE_S = 0.5
 TCP_SECONDS = 3
-PING_INTERVAL_S = 0.001
 # How long the ping runs before and after a disruption.
 STRIKE_AFTER_S = 1.0
 IS_VERBOSE = os.environ.get("VERBOSE", "") not in ("", "0")
 IN_GUEST = "WEAVE_DEMO_IN_GUEST"
 """The environment variable that `in_guest.py` sets."""
 IS_IN_GUEST = IN_GUEST in os.environ
+PINGS_PER_S = 20 if IS_IN_GUEST else 1_000
+"""The guest has one slow CPU. More pings would delay B's restart beyond the minute for which A keeps its routes."""
 CONCLUSION = """
 All checks passed in {seconds:.0f} s. Containers on three hosts reach each other by address and by name, without a
 central server. Packets flow while an agent is down. Both sides of a partition keep working, and merge when it heals.
@@ -80,7 +81,7 @@ class Demo:
         self.ping_name("c1")
         self.flood()
         self.stream()
-        title("B's agent is deliberately killed while A pings C through B 1,000 times a second")
+        title(f"B's agent is deliberately killed while A pings C through B {PINGS_PER_S:,} times a second")
         self.strike("its processes are killed", self.kill_agent)
         self.strike("it starts again", lambda: self.lab.launch("B"))
         self.converge("the agents have reconverged")
@@ -195,8 +196,8 @@ class Demo:
         self.check("TCP streams from A to C", got["bytes"] > 0, detail)
 
     def strike(self, what: str, act: Callable[[], object]) -> None:
-        """Disrupt B during a 1 kHz ping from A to C, and count the lost packets."""
-        ping = self.lab.start("A.a1", "ping", "-n", "-i", str(PING_INTERVAL_S), self.addresses["C.c1"])
+        """Disrupt B during a continuous ping from A to C, and count the lost packets."""
+        ping = self.lab.start("A.a1", "ping", "-n", "-i", str(1 / PINGS_PER_S), self.addresses["C.c1"])
         with ThreadPoolExecutor(1) as pool:
             assert ping.stdout is not None
             ping.stdout.readline()

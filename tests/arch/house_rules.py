@@ -26,7 +26,7 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     "sim": frozenset({"sim", "core", "crdt"}),
     # Nothing imports bench, so it may import any package that it measures.
     "bench": frozenset({"bench", "crdt", "core", "datapath", "adapters", "sim"}),
-    "demo": frozenset({"demo", "core", "adapters"}),
+    "demo": frozenset({"demo", "core", "adapters", "sim"}),
 }
 """What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
