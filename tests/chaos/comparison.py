@@ -14,6 +14,7 @@ from tests.chaos.probes import CLOSED_PORT, DENIED_TIMEOUT_S, RESPONSE_TIMEOUT_S
 from tests.docker.versions.docker_pair import EXTERNAL
 
 THREADS = 64
+STOPPED = ("created", "exited", "dead")
 
 
 def differences(cluster: Cluster, names: Collection[str], busy: Collection[str]) -> list[str]:
@@ -70,7 +71,7 @@ class _Expected:
         exposed = host.namespace.overlay_addresses()
         yield from _compare(f"{host.name}: 'weave ps'", listed, sorted(own + exposed))
         # A stopped container's address may still be reserved. Version 0.9.0 counts the slot of named networks.
-        stopped = sum(each.host == host.name and each.status in ("created", "exited") for each in self.containers)
+        stopped = sum(each.host == host.name and each.status in STOPPED for each in self.containers)
         allocated = json.loads(host.weave("status", "--json"))["IPAM"]["ActiveIPs"]
         named = sum(each.host == host.name and each.network == NAMED for each in self.attached)
         needed = len(listed) - named + ("named" in self.cluster.features and host.has_previous_release)

@@ -45,7 +45,10 @@ class Step:
             return run_command(new_name, self.attachment, rng.choice(ROLES), rng.choice(("no", "unless-stopped")))
         name, attachment = container.name, ATTACHMENTS[container.attachment]
         choices = [f"rm -f {name}", f"rename {name} {new_name}"]
-        if container.status == "paused":
+        if container.status in ("dead", "removing"):
+            # A fault has interrupted its removal, and Docker allows nothing else.
+            choices = [f"rm -f {name}"]
+        elif container.status == "paused":
             choices = [f"unpause {name}"]
         elif attachment.network and attachment.network not in container.networks:
             choices += [f"network connect --alias={container.role} {attachment.network} {name}"] * 4
