@@ -3,6 +3,9 @@
 A restart policy gives up after a failed start. Docker then leaves the container `exited` with a `State.Error`, which
 the next successful start clears. That text is the only record of the cause. Source: moby, daemon/start.go and
 container/state.go.
+
+Docker does not record a `docker stop` of a container that is already down, so only a change of the restart policy
+reliably prevents a retry. What it does record is imprecise, so a container that is skipped for it is still reported.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ CONTAINER_FILE = "containers/{}/config.v2.json"
 """The path of a container's on-disk configuration, relative to the daemon's data directory."""
 PAUSE_MIN_S, PAUSE_MAX_S, GIVE_UP_S = 2.0, 60.0, 86_400.0
 """The limits of the exponential backoff, and how long a container is retried."""
+STOPPED = "Docker has recorded a 'docker stop' or 'docker kill' of it"
 OUR_ERROR = rf"(Network|Ipam)Driver\.|{INNER_IFNAME_PREFIX}|network ({NAME}|[0-9a-f]{{64}}) not found"
 """Docker's error names a method of the plugin, our interface, or the default network before it was recreated."""
 
@@ -71,7 +75,8 @@ class FailedStarts:
             name, why = refusal.container.name, refusal.why_abandoned
             text = f"{name} is down, because its restart was refused: {refusal.container.state.error}"
             advice = (
-                f"it is not retried, because {why}: remove it, or run 'docker start {name}'"
+                f"it is not retried, because {why}: run 'docker start {name}'; or, if it should stay down, remove it "
+                f"or run 'docker update --restart=no {name}'"
                 if why
                 else f"it is retried for up to a day; to prevent that, run 'docker update --restart=no {name}'"
             )
@@ -89,10 +94,17 @@ class FailedStarts:
         ours = [item for item in failed if await _is_refused(docker, self._networks, item)]
         # A container that shares another one's network namespace has failed along with it.
         modes = [f"container:{name}" for item in ours for name in (item.id, item.name)]
-        self.refusals = {}
+        refusals = {}
         for item in (*ours, *(item for item in failed if item.network_mode in modes)):
-            self.refusals[item.id] = before.get(item.id) or Refusal(item, now_s, now_s)
-            self.refusals[item.id].container = item
+            refusal = before.get(item.id) or Refusal(item, now_s, now_s)
+            refusal.container = item
+            # The API does not show this.
+            if (await _stored_description(docker, item.id)).get("HasBeenManuallyStopped"):
+                refusal.why_abandoned = STOPPED
+            elif refusal.why_abandoned == STOPPED:
+                refusal.why_abandoned = ""
+            refusals[item.id] = refusal
+        self.refusals = refusals
 
     async def retry(self) -> float | None:
         """Try to start all containers if one is due; return the delay until the next try. Raises: RequestError."""
@@ -142,10 +154,7 @@ async def _if_failed(docker: Docker, container: str) -> DockerContainer | None:
         inspected = await docker.container(container)
     except Missing:
         return None
-    if not inspected.state.error or inspected.restart_policy not in POLICIES:
-        return None
-    # The API does not show this.
-    return None if (await _stored_description(docker, container)).get("HasBeenManuallyStopped") else inspected
+    return inspected if inspected.state.error and inspected.restart_policy in POLICIES else None
 
 
 async def _is_refused(docker: Docker, networks: Networks, inspected: DockerContainer) -> bool:

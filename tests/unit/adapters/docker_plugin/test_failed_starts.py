@@ -70,6 +70,19 @@ def test_only_containers_on_our_network_that_docker_would_restart_are_started(da
     assert daemon.started == ["web"]
 
 
+def test_container_with_a_recorded_stop_is_reported_until_docker_forgets_that(daemon: Daemon) -> None:
+    daemon.add("db")
+    (daemon.root / "containers/db").mkdir(parents=True)
+    (daemon.root / "containers/db/config.v2.json").write_text('{"HasBeenManuallyStopped": true}')
+    daemon.start_failed()
+    (advice,) = daemon.advice()
+    assert "not retried" in advice
+    assert "docker update --restart=no" in advice
+    (daemon.root / "containers/db/config.v2.json").write_text("{}")
+    daemon.start_failed()
+    assert (daemon.started, daemon.advice()) == (["db"], [])
+
+
 def test_container_that_shares_a_namespace_starts_after_its_owner(daemon: Daemon) -> None:
     daemon.add("sidecar", "container:web")
     daemon.add("web")
