@@ -16,6 +16,13 @@ def test_content_is_synced_before_the_rename_and_the_directory_after_it(tmp_path
     assert synced == [(False, "old"), (True, "new")]
 
 
+def test_content_has_left_the_buffer_when_it_is_synced(tmp_path, monkeypatch):
+    sizes = []
+    monkeypatch.setattr(os, "fsync", lambda fd: sizes.append(os.fstat(fd).st_size))
+    atomic_write(tmp_path / "file", b"new")
+    assert sizes[0] == len(b"new")
+
+
 @pytest.mark.parametrize("mode", [0o600, 0o755])
 def test_mode_depends_on_neither_the_umask_nor_a_leftover(tmp_path, mode):
     file = tmp_path / "file"

@@ -56,6 +56,10 @@ def test_local_hostnames_are_read_from_hosts_and_resolv_conf(tmp_path: Path) -> 
     [
         {"Origin": "http://evil.example"},
         {"Origin": "http://127.0.0.1:8080"},
+        {"Origin": "http://127.0.0.1:67840"},
+        {"Origin": "http://evil.127.0.0.1:6784"},
+        {"Origin": "http://127.0.0.1:678"},
+        {"Origin": "http://127.0.0.1"},
         {"Origin": "null"},
         {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "cors"},
         {"Sec-Fetch-Site": "same-site", "Sec-Fetch-Mode": "no-cors"},
