@@ -47,7 +47,7 @@ nsenter -n -t $pid ip link set old master weave up
 ip -n old addr add 10.36.0.0/12 dev ethwe; ip -n old link set ethwe up
 """
 """Connects `p3` of the recordings to the gateway's bridge."""
-OLD_SCRIPT = f"printf '#!/bin/sh\\nSCRIPT_VERSION=2.8.1 # weaveworks\\nexit 1' >{SCRIPT}; chmod +x {SCRIPT}"
+OLD_SCRIPT = f"printf '#!/bin/sh\\nSCRIPT_VERSION=2.9.0\\nexit 1' >{SCRIPT}; chmod +x {SCRIPT}"
 GATEWAY = "/var/lib/weave/weave-net/gateway"
 
 

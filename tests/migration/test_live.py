@@ -148,6 +148,8 @@ def test_migration_survives_reboots_rejects_out_of_order_steps_and_cleans_up(net
     network.remember(host2, "n2")
     network.check_reachable("p1", ["n2"])
     reboot(network, host2)
+    # An uninstall can end the wait of our shim only.
+    host2.run("docker exec p2 /bin/busybox cat /w/w | cmp - /var/lib/weave/shim/wait/w")
     assert "problem" not in host2.try_run("weave doctor | grep -i 'Weave Net'").stdout
 
 

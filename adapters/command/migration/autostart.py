@@ -26,7 +26,8 @@ INSTALLED_UNIT = Path("/usr/local/lib/systemd/system", UNIT)
 """Unlike the usual place for a unit that is installed by hand, this one leaves Weave Net's unit in force."""
 SCRIPT_COMMAND = Path("/usr/local/lib/weavenet/weave")
 """The link to the current version that the install script maintains."""
-SCRIPT_MARK = b"weaveworks"
+SCRIPT_MARK = b"\nSCRIPT_VERSION="
+"""The scripts of Weaveworks and of the maintained fork both have this line."""
 SCRIPT_HEAD_SIZE = 4096
 
 
@@ -117,4 +118,4 @@ def _is_old_script(path: Path) -> bool:
             head = file.read(SCRIPT_HEAD_SIZE)
     except OSError:
         return False
-    return head.startswith(b"#!/bin/sh") and SCRIPT_MARK in head and b"SCRIPT_VERSION=" in head
+    return head.startswith(b"#!/bin/sh") and SCRIPT_MARK in head

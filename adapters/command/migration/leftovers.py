@@ -82,24 +82,38 @@ def _cni_steps() -> Iterator[Step]:
 
 
 def _shim_steps(settings: Settings) -> Iterator[Step]:
-    """Yield the steps that let containers created through Weave Net's proxy restart without its volume.
+    """Yield the steps that let containers created through Weave Net's proxy restart with our shim.
 
-    They mount `/w` from the volume's directory by path. A symlink in its place points to our shim. Docker does not
-    treat a symlink as a volume, so pruning leaves it alone.
+    Weave Net's own would wait forever after an uninstall. Up to 2.8.1, they mount `/w` from a volume's directory by
+    path, and with the maintained fork by the volume's name.
     """
     volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
     descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))
     waiting = (container for container in descriptions if container.path == SHIM)
-    binds = (mount for container in waiting for mount in container.mounts if mount.kind == "bind")
-    sources = {Path(mount.source) for mount in binds if mount.destination == MOUNT}
-    for source in sorted(sources):
-        is_volume = source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink()
-        if is_volume and all(file.name == "w" for file in source.glob("*")):
-            shim = settings.data / "shim" / (WAIT if proxy is None or proxy.multicast_route else WAIT_NO_MULTICAST)
-            yield f"the dependency of containers on {source}", partial(_link_to_shim, source.parent, shim)
+    mounts = [mount for container in waiting for mount in container.mounts if mount.destination == MOUNT]
+    shim = settings.data / "shim" / (WAIT if proxy is None or proxy.multicast_route else WAIT_NO_MULTICAST)
+    for source in sorted({Path(mount.source) for mount in mounts}):
+        is_volume = source.name == "_data" and source.parents[1] == volumes
+        is_replaced = source.is_symlink() or source.parent.is_symlink()
+        if is_volume and not is_replaced and all(file.name == "w" for file in source.glob("*")):
+            is_named = any(mount.kind == "volume" and Path(mount.source) == source for mount in mounts)
+            action = partial(_link_data_to_shim if is_named else _link_to_shim, source.parent, shim)
+            yield f"the dependency of containers on {source}", action
+
+
+def _link_data_to_shim(volume: Path, shim: Path) -> None:
+    """Replace the content of a volume that Docker must keep. Docker never deletes what such a symlink points to."""
+    if not (shim / "w").exists():
+        log(f"WARNING: this agent runs without the Docker proxy, so containers that mount {volume} wait at a restart")
+        return
+    data = volume / "_data"
+    if data.exists():
+        shutil.rmtree(data)
+    data.symlink_to(shim)
 
 
 def _link_to_shim(volume: Path, shim: Path) -> None:
+    """Replace a volume by a symlink. Docker does not treat that as a volume, so pruning leaves it alone."""
     if not (shim / "w").exists():
         log(f"WARNING: this agent runs without the Docker proxy, so containers that mount {volume} cannot restart")
         return

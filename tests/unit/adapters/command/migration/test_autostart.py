@@ -25,3 +25,14 @@ def test_a_host_without_our_unit_would_not_start_the_agent(tmp_path: Path, monke
     assert f"weave.service {autostart.INSTALLED_UNIT}" in autostart.why_no_start_at_boot()
     shutil.copy(systemd_unit.SHIPPED[0], directories[1])
     assert autostart.why_no_start_at_boot() == ""
+
+
+@pytest.mark.parametrize("owner", ["weaveworks", "rajchaudhuri"])
+def test_script_of_either_project_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: str) -> None:
+    for name in ("old", "ours"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "old/weave").write_text(f'#!/bin/sh\nSCRIPT_VERSION="2.9.0"\nDOCKERHUB_USER={owner}\n')
+    shutil.copy(Path(__file__).parents[5] / "packaging/weave.sh", tmp_path / "ours/weave")
+    monkeypatch.setenv("PATH", str(tmp_path / "ours"))
+    monkeypatch.setattr(systemd_unit, "SEARCHED", str(tmp_path / "old"))
+    assert autostart.old_scripts() == [tmp_path / "old/weave"]

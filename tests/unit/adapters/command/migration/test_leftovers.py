@@ -10,6 +10,7 @@ from adapters.command.migration import leftovers, state
 from adapters.command.migration.state import Phase, State
 from adapters.shared import agent_process
 from adapters.shared.command_line import Failure
+from adapters.shared.last_launch import last_settings
 from adapters.shared.weave_net import firewall
 from tests.unit.adapters.command.fake_servers import FakeHost
 from tests.unit.adapters.command.migration.old_router import REPORT_TEXT, add_router
@@ -39,6 +40,23 @@ def test_only_the_containers_and_plugins_of_weave_net_are_removed(host: FakeHost
     assert host.docker.changes == ["DELETE /containers/db?force=1&v=1"]
     assert sorted(path.name for path in tmp_path.iterdir()) == ["portmap", "weave-net"]
     assert state.load() is None
+
+
+@pytest.mark.parametrize("kind", ["bind", "volume"])
+def test_containers_of_the_old_proxy_restart_with_our_shim(host: FakeHost, tmp_path: Path, kind: str) -> None:
+    """Weave Net 2.8.1 mounts its shim by path, and the maintained fork by the volume's name."""
+    source, shim = tmp_path / "volumes/v1/_data", last_settings().data / "shim/wait"
+    for directory, content in ((source, "theirs"), (shim, "ours")):
+        directory.mkdir(parents=True)
+        (directory / "w").write_text(content)
+    mount = {"Type": kind, "Source": str(source), "Destination": "/w"}
+    host.docker.responses["GET /containers/web/json"] = {"Id": "web", "Path": "/w/w", "Mounts": [mount]}
+    host.docker.responses["GET /volumes"] = {"Volumes": []}
+    for _ in range(2):
+        leftovers.clean(is_dry=False)
+        assert (source / "w").samefile(shim / "w")
+    # Docker loads only real directories as volumes.
+    assert source.parent.is_symlink() == (kind == "bind")
 
 
 def test_dry_run_removes_nothing(host: FakeHost, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
