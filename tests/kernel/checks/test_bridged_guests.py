@@ -1,0 +1,44 @@
+"""Tests the warning about guests on a bridge against a real firewall: its remedy restores the LAN, and ends it."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.marks import NEEDS_PRIVILEGES
+
+pytestmark = [
+    NEEDS_PRIVILEGES,
+    pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
+    pytest.mark.skipif(not Path("/proc/sys/net/bridge").exists(), reason="br_netfilter is not loaded"),
+]
+CHECK = "from datapath.checks.bridged_guests import *; print(*(item.advice for item in guest_findings('weave')))"
+HOST = """
+mount -t tmpfs tmpfs /run; ip link add br0 up type bridge
+for machine in 1:eth0 2:vnet0; do
+    name=m${machine%:*}; ip netns add $name; ip link add ${machine#*:} master br0 up type veth peer name nic netns $name
+    ip -n $name addr add 198.18.7.${machine%:*}/24 dev nic; ip -n $name link set nic up
+done
+echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables; iptables-nft -P FORWARD DROP
+"""
+
+
+def after_boot(*commands: str) -> tuple[bool, str]:
+    """Run commands on a new host; return whether the LAN then reaches the guest, and the check's advice."""
+    ping = "ip netns exec m1 ping -c1 -w2 198.18.7.2 >/dev/null && echo yes || echo no"
+    script = "\n".join((HOST, *commands, ping, shlex.join((sys.executable, "-c", CHECK))))
+    output = subprocess.check_output(("unshare", "--net", "--mount", "sh", "-ec", script), text=True)
+    answer, _, advice = output.partition("\n")
+    return answer == "yes", advice.strip()
+
+
+def test_commands_of_the_advised_unit_restore_the_lan_and_end_the_warning() -> None:
+    is_reached, advice = after_boot()
+    assert not is_reached
+    assert after_boot(*re.findall(r"'ExecStart=([^']+)'", advice)) == (True, "")
