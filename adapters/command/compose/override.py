@@ -30,6 +30,7 @@ DEFAULT = "default"
 FLAGS = ("internal", "attachable")
 BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("false", "no", "n", "off", "none"), False)
 BRIDGE = ("", "default", "bridge")
+LAN_DRIVERS = ("macvlan", "ipvlan")
 OWN_OPTIONS = "works.weave."
 IGNORED_OPTIONS = re.compile(
     r"com\.docker\.network\.(bridge\.name=.*|driver\.mtu=.*|enable_ipv6=false"
@@ -78,8 +79,11 @@ def create_command(network: str) -> str:
     return f"docker network create --driver {NAMED_DRIVER} --ipam-driver {NO_IPAM} {shlex.quote(network)}"
 
 
-def override_of(config: object) -> Override:
-    """Return the override for a parsed project. Raises: ComposeError."""
+def override_of(config: object, drivers: Mapping[str, str] | None = None) -> Override:
+    """Return the override for a parsed project. Raises: ComposeError.
+
+    `drivers` are those of Docker's networks by name, if they are known. Other external networks count as ours.
+    """
     if config is None:
         raise ComposeError("is empty")
     if not isinstance(config, dict) or not config.get("services"):
@@ -114,6 +118,12 @@ def override_of(config: object) -> Override:
             converted[key] = _definition(network, is_merged=is_merged)
             notes += _conversion_notes(key, network, is_merged=is_merged)
     notes += _trust_notes({name: it for name, it in services.items() if converted.keys() & _networks_of(it)})
+    routed = {
+        key: NAMED_DRIVER if key in converted else _driver(key, network, drivers or {})
+        for key, network in networks.items()
+        if not _flag(network, "internal")
+    }
+    notes += _route_notes(services, routed)
     return Override({**_version(config), "networks": converted}, notes, bridges, external)
 
 
@@ -134,6 +144,46 @@ def _conversion_notes(key: str, network: Fields, *, is_merged: bool) -> Iterator
         yield f"network {key}: copy its labels into the override, or Compose 1 drops them"
     if (name := _text(network, "name")) and "$" not in name and not is_merged:
         yield f"network {key}: the override repeats its name {name}; to keep a variable, use 'config --no-interpolate'"
+
+
+def _driver(key: str, network: Fields, drivers: Mapping[str, str]) -> str:
+    """Return the driver of a network that is not converted."""
+    if name := _external_name(key, network):
+        return drivers.get(name, name if name in BUILTIN_NETWORKS else NAMED_DRIVER)
+    return "bridge" if _text(network, "driver") in BRIDGE else _text(network, "driver")
+
+
+def _route_notes(services: Mapping[str, Fields], routed: Mapping[str, str]) -> Iterator[str]:
+    """Yield what changes because our networks have no gateway. `routed` has the drivers of non-internal networks."""
+    routers, unpublished = [], []
+    for name, service in services.items():
+        mode, _, owner = _text(service, "network_mode").partition(":")
+        joined = _networks_of(services.get(owner, {}) if mode == "service" else service)
+        drivers = [routed[key] for key in joined if key in routed]
+        if NAMED_DRIVER not in drivers:
+            continue
+        if _may_route(service):
+            routers.append(name)
+        if service.get("ports") and "bridge" not in drivers and any(driver in LAN_DRIVERS for driver in drivers):
+            unpublished.append(name)
+    if routers:
+        yield (
+            f"the default route of {', '.join(routers)} no longer uses eth0: if a VPN server masquerades behind eth0, "
+            "or a server listens only on it, write 'eth+' in its iptables rules, and let it listen on all interfaces"
+        )
+    if unpublished:
+        yield (
+            f"Docker no longer publishes the ports of {', '.join(unpublished)}, because beside a macvlan or ipvlan "
+            "network it needs a bridge for that: add a network with a fixed subnet (ipam.config), which remains a "
+            "bridge, and whose name sorts before that of the macvlan or ipvlan network"
+        )
+
+
+def _may_route(service: Fields) -> bool:
+    """Return whether a service may change its firewall and routes."""
+    added = service.get("cap_add")
+    capabilities = [str(name).upper().removeprefix("CAP_") for name in added] if isinstance(added, list) else []
+    return "NET_ADMIN" in capabilities or "ALL" in capabilities or str(service.get("privileged")).lower() == "true"
 
 
 def _trust_notes(services: Mapping[str, Fields]) -> Iterator[str]:

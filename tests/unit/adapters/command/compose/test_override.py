@@ -16,6 +16,7 @@ import yaml
 
 from adapters.command.cli import main
 from adapters.command.compose.config import SIZE_MAX, to_yaml
+from adapters.command.compose.override import override_of
 
 Convert = Callable[[str | bytes], tuple[int, Any, str]]
 OURS = {"driver": "weavenet", "ipam": {"driver": "null"}}
@@ -175,3 +176,39 @@ def test_compose_merges_the_override_and_converting_again_changes_nothing(conver
         assert {"name": f"shop_{key}"} | networks[key] == {"name": f"shop_{key}"} | expected
     assert networks["proxy"]["external"]
     assert convert(merged)[1] == override
+
+
+@pytest.mark.parametrize(
+    ("service", "is_noted"),
+    [
+        ({"cap_add": ["NET_ADMIN"]}, True),
+        ({"cap_add": ["cap_net_admin"]}, True),
+        ({"privileged": True}, True),
+        ({"cap_add": ["ALL"], "network_mode": "service:web"}, True),
+        ({"cap_add": ["NET_RAW"]}, False),
+        ({"cap_add": ["NET_ADMIN"], "network_mode": "host"}, False),
+        ({"cap_add": ["NET_ADMIN"], "networks": ["fixed", "back"]}, False),
+    ],
+)
+def test_service_that_may_route_is_told_that_eth0_changes(service: dict, is_noted: bool) -> None:
+    networks = {"fixed": {"ipam": {"config": [{"subnet": "172.30.0.0/24"}]}}, "back": {"internal": True}}
+    notes = override_of({"services": {"vpn": service, "web": {}}, "networks": networks}).notes
+    assert any("vpn no longer uses eth0" in note and "'eth+'" in note for note in notes) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("joined", "ports", "is_noted"),
+    [
+        ("default lan", ["80:80"], True),
+        ("default outer", ["80:80"], True),
+        ("default lan", [], False),
+        ("default lan fixed", ["80:80"], False),
+        ("lan", ["80:80"], False),
+    ],
+)
+def test_service_on_a_lan_is_told_that_it_loses_its_ports(joined: str, ports: list[str], is_noted: bool) -> None:
+    fixed = {"ipam": {"config": [{"subnet": "172.30.0.0/24"}]}}
+    networks = {"lan": {"driver": "macvlan"}, "outer": {"external": True}, "fixed": fixed}
+    config = {"services": {"dns": {"networks": joined.split(), "ports": ports}}, "networks": networks}
+    notes = override_of(config, {"outer": "ipvlan"}).notes
+    assert any("no longer publishes the ports of dns" in note for note in notes) == is_noted
