@@ -90,7 +90,9 @@ class Plugin:
             watch.on_problems = service.set_problems
             # The agent of the managed plugin does not follow Docker's containers.
             if options.docker:
-                joins = Joins(docker, agent, networks, _write_log, is_api_up=lambda: watch.is_connected)
+                joins = Joins(
+                    docker, agent, networks, _write_log, is_api_up=lambda: watch.is_connected, gateway=watch.gateway
+                )
         else:
             asyncio.get_running_loop().set_exception_handler(JobFailures(_write_log).handle)
         servers = self._servers(agent, docker, networks, watch, default, joins)

@@ -2,6 +2,7 @@
 
 - learns the names of the networks, because requests to the driver carry only their IDs, and raises alarms about them;
 - recreates the default network when that network is removed, or has the subnet of an earlier range;
+- reports published ports that are open because the gateway bridge lacks the daemon's defaults;
 - releases the addresses and interfaces that Docker no longer uses;
 - retries the restarts that the plugin has refused or missed.
 
@@ -17,6 +18,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from adapters.docker_plugin.failed_starts import FailedStarts
+from adapters.docker_plugin.gateway import Gateway
 from adapters.docker_plugin.ipam_alarm import ipam_alarms
 from adapters.docker_plugin.ipam_driver import HOLDER
 from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
@@ -52,6 +54,8 @@ class Watch(EventWatcher):
         self._default = default
         self._missing_since_s: Mapping[str, float] = {}
         self._failed = FailedStarts(docker, agent, networks, log)
+        self.gateway = Gateway(docker, log)
+        self._gateway_problems: tuple[ReportedProblem, ...] = ()
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._network_problems: tuple[ReportedProblem, ...] = ()
         self._now_s = time.time
@@ -93,6 +97,7 @@ class Watch(EventWatcher):
         """
         try:
             self._networks.set_docker_directory(str((await self._docker.info()).get("DockerRootDir") or ""))
+            await self.gateway.read_defaults()
             await self._default.create()
             # Containers may start as soon as the plugin is set up.
             self.is_connected = True
@@ -100,10 +105,13 @@ class Watch(EventWatcher):
             self.is_set_up.set()
         self.free_later()
         self.begin(self._read_networks)
+        self.begin(self._check_gateway)
         self.begin(self._start_failed)
 
     def on_event(self, event: DockerEvent) -> None:
         """Schedule the jobs that an event may require."""
+        if self.gateway.defaults:
+            self.begin(self._check_gateway)
         if event.kind == "container":
             if event.identity in self._failed.refusals:
                 self.begin(self._start_failed)
@@ -131,6 +139,10 @@ class Watch(EventWatcher):
             # The event of its removal has the new one created.
             await self._docker.remove_network(str(outdated["Id"]))
 
+    async def _check_gateway(self, _: str) -> None:
+        self._gateway_problems = await self.gateway.problems()
+        self._report_problems()
+
     async def _restore_default(self, _: str) -> None:
         await self._default.create()
 
@@ -150,7 +162,7 @@ class Watch(EventWatcher):
         self._timers[timer] = asyncio.get_running_loop().call_later(delay_s, self.begin, self._start_failed)
 
     def _report_problems(self) -> None:
-        self.on_problems((*self._network_problems, *self._failed.problems()))
+        self.on_problems((*self._network_problems, *self._gateway_problems, *self._failed.problems()))
 
     async def _sweep(self, _: str = "") -> None:
         """Release the agent's addresses and interfaces that Docker no longer knows."""

@@ -2,8 +2,9 @@
 
 Docker's `Join` request names only the endpoint and the network namespace, and the container cannot be inspected while
 it starts. If the API responds, the network lists the endpoint with its container's name. While the daemon itself is
-starting, it does not, so `Join` is answered at once, and the container is found by its first process. Its DNS relay
-holds its queries until then. Source: moby, daemon/container_operations.go.
+starting, it does not, so the container is found by its first process. Docker 28 creates that process before `Join`.
+Older versions create it afterwards, so `Join` is answered at once, and the container's DNS relay holds its queries
+until it is found. Source: moby, daemon/container_operations.go.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import contextlib
 import time
 from collections.abc import Callable
 
+from adapters.docker_plugin.gateway import Gateway
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.dns.relay import IDENTIFY_S
@@ -32,8 +34,16 @@ class Joins:
     """The endpoints whose containers are being identified."""
 
     def __init__(
-        self, docker: Docker, agent: Agent, networks: Networks, log: WriteLog, *, is_api_up: Callable[[], bool]
+        self,
+        docker: Docker,
+        agent: Agent,
+        networks: Networks,
+        log: WriteLog,
+        *,
+        is_api_up: Callable[[], bool],
+        gateway: Gateway | None = None,
     ) -> None:
+        self._gateway = gateway
         self._docker = docker
         self._agent = agent
         self._networks = networks
@@ -65,7 +75,11 @@ class Joins:
         with contextlib.suppress(AgentError):
             await self._agent.wait_for_dns()
         if self._is_api_up():
+            if self._gateway is not None:
+                await self._gateway.prepare(network)
             join = await self._identified_by_name(join)
+        if not join.container and (container := await _container_of(join)):
+            join = join._replace(container=container)
         await self._agent.join(join)
         if sandbox and not join.container:
             self.leave(endpoint)
@@ -94,8 +108,8 @@ class Joins:
         while time.monotonic() < deadline_s:
             if not is_namespace(join.sandbox):
                 deadline_s = time.monotonic() + IDENTIFY_S
-            elif container := await asyncio.to_thread(container_in, join.sandbox, join.directory):
-                await self._report_late(join._replace(container=container.id))
+            elif container := await _container_of(join):
+                await self._report_late(join._replace(container=container))
                 return
             await asyncio.sleep(POLL_S)
 
@@ -105,3 +119,11 @@ class Joins:
         except AgentError as error:
             text = f"endpoint {join.endpoint[:12]} gets its names and its policies only after its container has started"
             self._log(LogLevel.WARNING, f"{text}: {error}")
+
+
+async def _container_of(join: Join) -> str:
+    """Return the ID of the container that has a process in the endpoint's namespace; empty if there is none yet."""
+    if not is_namespace(join.sandbox):
+        return ""
+    container = await asyncio.to_thread(container_in, join.sandbox, join.directory)
+    return container.id if container else ""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from adapters.docker_plugin.network_driver import NetworkDriver, mac_for
 from adapters.docker_plugin.networks import MULTICAST_SUBNET
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
+from adapters.shared.docker.networks import RANGE_ADVICE
 from adapters.shared.host_network import overlap
 from core.defaults import ENDPOINT, POSITION_OPTION
 from core.types import cidr_of
@@ -62,8 +63,8 @@ class NamedNetworkDriver(NetworkDriver):
         if route := overlap(cidr):
             await self.delete_endpoint(body)
             raise PluginError(
-                f"the subnet {cidr_of(cidr).subnet} of the network {name} overlaps this host's route to {route}: give "
-                "all hosts a range that none of them uses, with 'weave set --network-range'"
+                f"the subnet {cidr_of(cidr).subnet} of the network {name} overlaps this host's route to {route}: "
+                f"{RANGE_ADVICE}"
             )
         return {"Interface": {"Address": cidr, **response}}
 

@@ -157,6 +157,7 @@ class Problem(StrEnum):
     POLICY_BYPASS = "policy-bypass"
     DOCKER_PLUGIN_OFF = "docker-plugin-off"
     DOCKER_NETWORK_FOREIGN = "docker-network-foreign"
+    DOCKER_PORTS_OPEN = "docker-ports-open"
 
 
 _BY_ERRNO = {

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from dataclasses import replace
 
 from adapters.agent.dns.address_check import check_address
-from adapters.agent.doctor.docker_networks import RANGE_ADVICE, network_findings
+from adapters.agent.doctor.docker_networks import network_findings
 from adapters.agent.part import StartError
+from adapters.shared.docker.networks import RANGE_ADVICE
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.options.values import mtu_min
 from adapters.shared.peer_name import JOURNAL_FILE
 from core.config import Config
 from core.defaults import MTU_OVERHEAD
-from core.health.diagnostic import Finding
+from core.health.diagnostic import WARNING, Finding
 from core.kernel.desired_interfaces import dns_server_addresses
+from core.ordered_set import OrderedSet
 from core.types import IPV6
+from datapath.checks.bridged_guests import guest_findings
 from datapath.checks.kernel_features import has_esp_chacha20, has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.cpu_features import has_aes_instructions
 from datapath.devices import host_addresses
@@ -45,7 +49,18 @@ def check_host(settings: Settings) -> str:
         )
     overlap = _network_range_overlap(config) if settings.of(PluginOptions) is not None else ""
     warnings = (_ipalloc_range_overlap(settings), overlap and f"{overlap}; to use that driver, {RANGE_ADVICE}")
-    return "; ".join(filter(None, warnings))
+    guests = (f"{finding.result}; {finding.advice}" for finding in _bridged_guests(settings) if finding.advice)
+    return "; ".join(filter(None, (*warnings, *guests)))
+
+
+def _bridged_guests(settings: Settings) -> list[Finding]:
+    """Return the findings about virtual machines. Only the containers of the Docker plugin can cut them off."""
+    if settings.of(PluginOptions) is None:
+        return []
+    try:
+        return list(guest_findings(settings.config.bridge))
+    except OSError as error:
+        return [Finding(WARNING, "firewall", f"cannot check whether FORWARD drops bridged traffic: {error}")]
 
 
 def _network_range_overlap(config: Config) -> str:
@@ -132,5 +147,13 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
         is_node=config.is_node,
     )
     yield from kernel_findings(case)
-    yield from host_findings(settings)
-    yield from network_findings(settings.of(PluginOptions), _network_range_overlap(config))
+    if os.geteuid() == 0:
+        yield from _bridged_guests(settings)
+    reported: OrderedSet[str] = OrderedSet()
+    for finding in host_findings(settings):
+        reported.add(finding.kind)
+        yield finding
+    for finding in network_findings(settings.of(PluginOptions), _network_range_overlap(config)):
+        # The agent's report of the same problem names the containers.
+        if not finding.kind or finding.kind not in reported:
+            yield finding

@@ -182,7 +182,11 @@ class Docker:
             "IPAM": {"Driver": driver, "Config": [{"Subnet": subnet}]},
             "Options": dict(options),
         }
-        await self._request("POST", "/networks/create", body)
+        await self.create_network_from(body)
+
+    async def create_network_from(self, request: Mapping[str, Any]) -> None:
+        """Create any network, given the body of the API request."""
+        await self._request("POST", "/networks/create", request)
 
     async def remove_network(self, name: str) -> None:
         """Remove a network."""

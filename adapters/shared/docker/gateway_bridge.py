@@ -7,24 +7,34 @@ module, and it performs no I/O. Source: moby, daemon/network.go and libnetwork/d
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
+from adapters.shared.docker.container import Json
+from adapters.shared.docker.networks import FALSE, TRUE
 from core.defaults import GATEWAY_NETWORK
 
 HOST_BINDING = "com.docker.network.bridge.host_binding_ipv4"
 """The host's address for published ports that name none."""
 MTU = "com.docker.network.driver.mtu"
-BUILT_IN = {HOST_BINDING: "0.0.0.0", MTU: "1500"}
-CREATE = (
-    "network",
-    "create",
-    f"--opt=com.docker.network.bridge.name={GATEWAY_NETWORK}",
-    "--opt=com.docker.network.bridge.enable_icc=false",
-    "--opt=com.docker.network.bridge.enable_ip_masquerade=true",
-    GATEWAY_NETWORK,
-)
-"""The arguments of `docker` that create the bridge with Docker's own options, to which the daemon adds its defaults.
-All projects share it, so only `enable_icc=false` isolates them there."""
+IPV4, IPV6 = "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"
+MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
+ICC = "com.docker.network.bridge.enable_icc"
+BUILT_IN = {
+    HOST_BINDING: "0.0.0.0",
+    MTU: "1500",
+    IPV4: "true",
+    IPV6: "false",
+    MASQUERADE: "true",
+    "com.docker.network.bridge.gateway_mode_ipv4": "nat",
+    "com.docker.network.bridge.gateway_mode_ipv6": "nat",
+    "com.docker.network.bridge.inhibit_ipv4": "false",
+    "com.docker.network.container_iface_prefix": "eth",
+}
+"""The values that options have if nobody sets them. A default that repeats one changes nothing."""
+FIXED = {"com.docker.network.bridge.name": GATEWAY_NETWORK, ICC: "false"}
+"""The options that no default may change. All projects share the bridge, so only `enable_icc=false` isolates them."""
+CREATE = ("network", "create", *(f"--opt={key}={value}" for key, value in FIXED.items()), GATEWAY_NETWORK)
+"""The arguments of `docker` that create the bridge. The daemon adds its defaults."""
 REPAIR = (
     f"stop the containers that 'docker network inspect {GATEWAY_NETWORK}' lists (in a swarm, leave it first), run "
     f"'docker network rm {GATEWAY_NETWORK} && docker {' '.join(CREATE)}', and start them again"
@@ -34,10 +44,67 @@ REPAIR = (
 def lost_defaults(defaults: Mapping[str, str], options: Mapping[str, str]) -> dict[str, str]:
     """Return the daemon's defaults that a gateway bridge with these options lacks. A missing bridge has no options.
 
-    An option that the bridge sets to another value is the operator's choice.
+    An option that the bridge sets to another value is the operator's choice, except that Docker itself always turns
+    masquerading on.
     """
+    chosen = [key for key, value in options.items() if (key, value) != (MASQUERADE, "true")]
     return {
-        key: defaults[key]
-        for key, usual in BUILT_IN.items()
-        if defaults.get(key, usual) != usual and key not in options
+        key: value
+        for key, value in defaults.items()
+        if key not in FIXED and key not in chosen and not _is_built_in(key, value)
     }
+
+
+def options_of(network: Json) -> dict[str, str]:
+    """Return the options of a network that Docker has inspected. It may report two of them only as fields."""
+    options = dict(network.get("Options") or {})
+    if network.get("EnableIPv6"):
+        options[IPV6] = "true"
+    if network.get("EnableIPv4") is False and not network.get("ConfigOnly"):
+        options[IPV4] = "false"
+    return options
+
+
+def is_replaceable(bridge: Json, info: Json) -> bool:
+    """Return whether we may create the bridge, or replace it. `bridge` is empty if it is missing.
+
+    `info` is the daemon's system information. A swarm needs the bridge at any time, and creates it itself.
+    """
+    is_in_swarm = (info.get("Swarm") or {}).get("LocalNodeState", "inactive") != "inactive"
+    return not is_in_swarm and not bridge.get("Containers")
+
+
+def creation_request(defaults: Mapping[str, str], replaced: Json) -> Json:
+    """Return the API request that creates the bridge. It keeps what the operator has set on the `replaced` one."""
+    options = options_of(replaced)
+    lost = lost_defaults(defaults, options)
+    request = {
+        "Name": GATEWAY_NETWORK,
+        "Driver": "bridge",
+        "CheckDuplicate": True,
+        "Options": {key: value for key, value in options.items() if key not in lost} | FIXED,
+        "Labels": replaced.get("Labels") or {},
+    }
+    subnets = (replaced.get("IPAM") or {}).get("Config")
+    return {**request, "IPAM": replaced["IPAM"]} if subnets else request
+
+
+def bridge_settings(args: Sequence[str], config: Json) -> tuple[dict[str, str], bool]:
+    """Return a daemon's default options for bridges, and whether it uses its userland proxy. Its API shows neither."""
+    by_driver = config.get("default-network-opts")
+    options = by_driver.get("bridge") if isinstance(by_driver, dict) else None
+    defaults = {key: str(value) for key, value in options.items()} if isinstance(options, dict) else {}
+    has_userland_proxy = config.get("userland-proxy") is not False
+    for arg, following in zip(args, (*args[1:], ""), strict=False):
+        flag, equals, value = arg.partition("=")
+        if flag == "--userland-proxy":
+            has_userland_proxy = not equals or value in TRUE
+        elif flag == "--default-network-opt" and (value or following).startswith("bridge="):
+            key, _, default = (value or following).removeprefix("bridge=").partition("=")
+            defaults[key] = default
+    return defaults, has_userland_proxy
+
+
+def _is_built_in(key: str, value: str) -> bool:
+    usual = BUILT_IN.get(key, "")
+    return value in {"true": TRUE, "false": FALSE}.get(usual, (usual, ""))

@@ -13,6 +13,12 @@ DRIVERS = ("weave", NAMED_DRIVER, "weavemesh")
 """The names of the plugin's network drivers."""
 DNS = "works.weave.dns"
 """The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
+RANGE_ADVICE = (
+    "run 'weave set --network-range CIDR' on all hosts, with a range that none of them uses; a network keeps its "
+    "subnet while any host has a container in it, so then run 'docker compose down' (or stop those containers) on all "
+    "hosts, and only then start them again"
+)
+"""The remedy for a route inside `--network-range`."""
 TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
 FALSE = ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's ParseBool accepts. An option without a value counts as true."""

@@ -59,10 +59,24 @@ def test_without_the_api_the_container_is_found_by_its_process(details: Any, mon
         host.details = details
         await host.joins.join("n1", "e1", SANDBOX)
         assert host.reported.get_nowait().container == "", "the relay must be there before the container is known"
+        processes.append(SimpleNamespace(id=CONTAINER))
         assert (await host.reported.get()).container == CONTAINER
 
-    monkeypatch.setattr(joins, "container_in", lambda *_: SimpleNamespace(id=CONTAINER))
+    processes: list[SimpleNamespace] = []
+    monkeypatch.setattr(joins, "container_in", lambda *_: next(iter(processes), None))
     monkeypatch.setattr(joins, "API_S", 0.01)
+    run(test)
+
+
+def test_process_that_exists_at_boot_is_reported_before_join_returns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise its first packets would escape its policies."""
+
+    async def test() -> None:
+        host = Host(is_api_up=False)
+        await host.joins.join("n1", "e1", SANDBOX)
+        assert host.reported.get_nowait().container == CONTAINER
+
+    monkeypatch.setattr(joins, "container_in", lambda *_: SimpleNamespace(id=CONTAINER))
     run(test)
 
 

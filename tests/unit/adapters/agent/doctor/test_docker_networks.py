@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.agent.doctor.docker_networks import bridge_settings, gateway_findings, network_findings
-from adapters.shared.docker.gateway_bridge import HOST_BINDING, MTU
+from adapters.agent.doctor.docker_networks import gateway_findings, network_findings
+from adapters.shared.docker.gateway_bridge import HOST_BINDING, ICC, IPV6, MASQUERADE, MTU, bridge_settings
 from core.health.diagnostic import INFO, WARNING
 
 LOCAL = {HOST_BINDING: "127.0.0.1"}
@@ -28,8 +28,12 @@ def test_settings_come_from_flags_or_the_configuration_file(args: str, config: d
 @pytest.mark.parametrize(
     ("networks", "defaults", "verdicts"),
     [
-        ([], LOCAL, [INFO]),
-        ([{"Driver": "weavenet"}], LOCAL, [WARNING]),
+        ([{"Driver": "weavenet"}], LOCAL, []),
+        ([BRIDGE], {IPV6: "true"}, [WARNING]),
+        ([{**BRIDGE, "EnableIPv6": True}], {IPV6: "true"}, []),
+        ([{**BRIDGE, "Options": {MASQUERADE: "true"}}], {MASQUERADE: "false"}, [WARNING]),
+        ([BRIDGE], {"com.docker.network.host_ipv4": "192.0.2.7"}, [WARNING]),
+        ([BRIDGE], {ICC: "true", IPV6: "0", MASQUERADE: "1"}, []),
         ([BRIDGE], {**LOCAL, MTU: "1400"}, [WARNING, WARNING]),
         ([BRIDGE], {HOST_BINDING: "0.0.0.0"}, []),
         ([{**BRIDGE, "Options": LOCAL}], LOCAL, []),
