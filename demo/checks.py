@@ -42,6 +42,8 @@ SETTLE_S = 0.5
 TCP_SECONDS = 3
 # How long the ping runs before and after a disruption.
 STRIKE_AFTER_S = 1.0
+SLOW_RESTART_S = 50.0
+"""With the time before it, a longer restart may outlast the routes of the other hosts."""
 IS_VERBOSE = os.environ.get("VERBOSE", "") not in ("", "0")
 IN_GUEST = "WEAVE_DEMO_IN_GUEST"
 """The environment variable that `in_guest.py` sets."""
@@ -204,7 +206,9 @@ class Demo:
             reading = pool.submit(ping.stdout.read)
             try:
                 time.sleep(STRIKE_AFTER_S)
+                begin = time.monotonic()
                 act()
+                duration_s = time.monotonic() - begin
                 time.sleep(STRIKE_AFTER_S)
             finally:
                 ping.send_signal(signal.SIGINT)
@@ -216,6 +220,8 @@ class Demo:
         lost = (Counter(number % 65_536 for number in range(1, sent + 1)) - Counter(answers)).total()
         extra = ", with duplicates" if "duplicates" in reading.result() else ""
         detail = f"{sent} sent, {sent - lost} answered{extra}"
+        if lost and duration_s > SLOW_RESTART_S:
+            detail += f"; it took {duration_s:.0f} s on this busy machine, and hosts keep their routes for one minute"
         self.check(f"no ping is lost when {what}", sent > 0 and not lost and not extra, detail)
 
     def kill_agent(self) -> None:
