@@ -93,6 +93,7 @@ TARGETS = {
         "tests/docker/test_image.py",
         "tests/docker/test_proxy_clients.py",
         "tests/docker/test_swarm.py",
+        "tests/docker/versions/test_comparison_of_gateways.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_multicast.py",
         "tests/docs/test_service_recipes.py",
