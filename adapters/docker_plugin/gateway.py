@@ -87,7 +87,8 @@ class Gateway:
         lost = self._lost(bridge)
         if not lost or (await docker.network(network) or {}).get("Internal"):
             return
-        if not gateway_bridge.is_replaceable(bridge, await docker.info()):
+        swarm_state = ((await docker.info()).get("Swarm") or {}).get("LocalNodeState") or "inactive"
+        if not gateway_bridge.is_replaceable(bridge, is_in_swarm=swarm_state != "inactive"):
             return
         if bridge:
             # Docker refuses this if a container has joined meanwhile.

@@ -23,13 +23,6 @@ from core.health.diagnostic import INFO, WARNING, Finding
 from core.health.problems import Problem
 
 CHECK = "Docker networks"
-EFFECTS = {
-    gateway_bridge.HOST_BINDING: "published ports on weavenet's networks are open to other machines",
-    gateway_bridge.MTU: "containers on weavenet's networks use an MTU of 1500 for external traffic",
-    gateway_bridge.IPV6: "containers on weavenet's networks reach no IPv6 site, and do not see IPv6 clients' addresses",
-    gateway_bridge.MASQUERADE: "external traffic from weavenet's networks is masqueraded",
-}
-"""What follows if the gateway bridge lacks a default."""
 ALLOW_HAIRPIN = (
     f"iptables -I DOCKER-USER -i {GATEWAY_NETWORK} -o {GATEWAY_NETWORK} -m conntrack --ctstate DNAT -j ACCEPT"
 )
@@ -63,10 +56,8 @@ def gateway_findings(
     # The plugin creates a missing bridge with the defaults.
     lost = gateway_bridge.lost_defaults(defaults, gateway_bridge.options_of(bridge)) if bridge else {}
     for key, value in lost.items():
-        effect = EFFECTS.get(key, "external traffic on weavenet's networks differs from that on Docker's")
-        text = f"{effect}: {GATEWAY_NETWORK} lacks the daemon's default {key}={value}"
         kind = Problem.DOCKER_PORTS_OPEN if key == gateway_bridge.HOST_BINDING else ""
-        yield Finding(WARNING, CHECK, text, gateway_bridge.REPAIR, kind=kind)
+        yield Finding(WARNING, CHECK, gateway_bridge.loss_text(key, value), gateway_bridge.REPAIR, kind=kind)
     if is_used and not has_userland_proxy:
         text = (
             "with 'userland-proxy: false', containers on weavenet's networks cannot reach this host's published ports"

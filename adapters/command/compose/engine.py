@@ -19,7 +19,8 @@ from adapters.command.compose.situation import DockerNetwork, Image
 from adapters.command.docker_queries import TIMEOUT_S, send_request
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
-from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.shared.docker.container import DockerContainer, Json, parse_container
+from adapters.shared.docker.gateway_bridge import options_of
 from adapters.shared.docker.storage import Volume
 from core.defaults import COMPOSE_PROJECT
 
@@ -107,7 +108,18 @@ class Daemon:
 
     def networks(self) -> dict[str, DockerNetwork]:
         """Return all networks by name."""
-        return {it["Name"]: DockerNetwork(it["Id"], it["Driver"], it["Options"] or {}) for it in self._get("/networks")}
+        return {it["Name"]: DockerNetwork(it["Id"], it["Driver"], options_of(it)) for it in self._get("/networks")}
+
+    def network_details(self, name: str) -> Json:
+        """Return what `docker network inspect` shows; empty if the network does not exist."""
+        return self._get(f"/networks/{name}") or {}
+
+    def create_network(self, request: Json) -> None:
+        """Create a network, given the body of the API request."""
+        try:
+            send_request(self.address, "POST", "/networks/create", request, limit_s=TIMEOUT_S)
+        except DockerError as error:
+            raise Failure(f"cannot create the network {request['Name']}: {error}") from error
 
     def volumes(self) -> dict[str, Volume]:
         """Return all volumes by name."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from adapters.command.compose.project import Project, listed
-from adapters.command.compose.situation import DockerNetwork
 from adapters.shared.command_line import Failure
 from adapters.shared.docker import gateway_bridge
+from adapters.shared.docker.networks import FALSE
 from core.defaults import GATEWAY_NETWORK
 
 
@@ -24,17 +24,22 @@ def publishers(project: Project, here: Collection[str], spanning: Collection[str
     return names
 
 
-def must_create(
-    defaults: Mapping[str, str], gateway: DockerNetwork | None, services: Collection[str], *, is_in_swarm: bool
-) -> bool:
-    """Return whether to create the bridge with the daemon's defaults. Raises: Failure if it would open ports."""
-    lost = gateway_bridge.lost_defaults(defaults, gateway.options if gateway else {})
-    if lost and gateway is None and not is_in_swarm:
-        return True
-    if gateway_bridge.HOST_BINDING in lost and services:
+def notes(defaults: Mapping[str, str], kept: Mapping[str, str], services: Collection[str]) -> Iterator[str]:
+    """Yield which of the daemon's defaults the project loses. Raises: Failure if that would open ports.
+
+    `kept` are those that a bridge lacks which cannot be replaced, and `services` are the `publishers`.
+    """
+    if gateway_bridge.HOST_BINDING in kept and services:
         raise Failure(
-            f"Docker's defaults publish the ports of {listed(services)} only on {lost[gateway_bridge.HOST_BINDING]}, "
+            f"Docker's defaults publish the ports of {listed(services)} only on {kept[gateway_bridge.HOST_BINDING]}, "
             f"but {GATEWAY_NETWORK} lacks that default, and would open them to other machines: add the address to "
             f"each entry of 'ports', or {gateway_bridge.REPAIR}"
         )
-    return False
+    for key, value in kept.items():
+        if key != gateway_bridge.HOST_BINDING:
+            yield f"{gateway_bridge.loss_text(key, value)}; 'weave doctor' prints the repair"
+    if defaults.get(gateway_bridge.ICC) in FALSE:
+        yield (
+            "the daemon's default enable_icc=false does not apply to weavenet's networks, so the containers of a "
+            "network reach each other; to restrict that, use 'weave policy'"
+        )

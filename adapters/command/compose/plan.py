@@ -106,7 +106,7 @@ class _Rearrangement:
 def plan_up(project: Project, situation: Situation, request: Request) -> Plan:
     """Plan a typed or stored placement. Raises: Failure with all that even `--force` does not override."""
     words, remarks = (request.words, []) if request.words else stored_words(project, situation)
-    override = override_of(project.config)
+    override = override_of(project.config, {name: network.driver for name, network in situation.networks.items()})
     _refuse(unknown_names(project, request.words, situation))
     _refuse(obstacles(project, words, override, situation))
     found = [evidence for name in project.services if (evidence := whereabouts(project, name, words, situation))]

@@ -33,7 +33,7 @@ from adapters.command.compose.steps import (
     WriteFiles,
 )
 from adapters.command.compose.stored import Contents
-from adapters.shared.command_line import Failure
+from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker import gateway_bridge
 from adapters.shared.docker.networks import NAMED_DRIVER
 from core.defaults import GATEWAY_NETWORK
@@ -129,6 +129,12 @@ class Runner:
         daemon = self.daemon
         # The daemon shows its defaults only as the options of a new network.
         defaults = daemon.trial_network("--config-only").options
-        existing = daemon.networks().get(GATEWAY_NETWORK)
-        if gateway.must_create(defaults, existing, publishers, is_in_swarm=daemon.info.is_in_swarm):
-            daemon.command(*gateway_bridge.CREATE)
+        bridge = daemon.network_details(GATEWAY_NETWORK) if gateway_bridge.lost_defaults(defaults, {}) else {}
+        lost = gateway_bridge.lost_defaults(defaults, gateway_bridge.options_of(bridge))
+        if lost and gateway_bridge.is_replaceable(bridge, is_in_swarm=daemon.info.is_in_swarm):
+            if bridge:
+                daemon.command("network", "rm", GATEWAY_NETWORK)
+            daemon.create_network(gateway_bridge.creation_request(defaults, bridge))
+            lost = {}
+        for note in gateway.notes(defaults, lost, publishers):
+            print_stderr(f"note: {note}")

@@ -61,7 +61,7 @@ class PrepareGateway:
     """The services that publish a port on the gateway bridge's default address."""
 
     def __str__(self) -> str:
-        return "check Docker's gateway bridge, and create it if the daemon's defaults require that"
+        return "check Docker's gateway bridge, and create or replace it if the daemon's defaults require that"
 
 
 @dataclass(frozen=True, slots=True)

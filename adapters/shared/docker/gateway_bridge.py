@@ -31,6 +31,12 @@ BUILT_IN = {
     "com.docker.network.container_iface_prefix": "eth",
 }
 """The values that options have if nobody sets them. A default that repeats one changes nothing."""
+EFFECTS = {
+    HOST_BINDING: "published ports on weavenet's networks are open to other machines",
+    MTU: "containers on weavenet's networks use an MTU of 1500 for external traffic",
+    IPV6: "containers on weavenet's networks reach no IPv6 site, and do not see the addresses of IPv6 clients",
+    MASQUERADE: "external traffic from weavenet's networks is masqueraded",
+}
 FIXED = {"com.docker.network.bridge.name": GATEWAY_NETWORK, ICC: "false"}
 """The options that no default may change. All projects share the bridge, so only `enable_icc=false` isolates them."""
 CREATE = ("network", "create", *(f"--opt={key}={value}" for key, value in FIXED.items()), GATEWAY_NETWORK)
@@ -55,6 +61,12 @@ def lost_defaults(defaults: Mapping[str, str], options: Mapping[str, str]) -> di
     }
 
 
+def loss_text(key: str, value: str) -> str:
+    """Return what follows from a default that the bridge lacks."""
+    effect = EFFECTS.get(key, "external traffic on weavenet's networks differs from that on Docker's")
+    return f"{effect}: {GATEWAY_NETWORK} lacks the daemon's default {key}={value}"
+
+
 def options_of(network: Json) -> dict[str, str]:
     """Return the options of a network that Docker has inspected. It may report two of them only as fields."""
     options = dict(network.get("Options") or {})
@@ -65,12 +77,8 @@ def options_of(network: Json) -> dict[str, str]:
     return options
 
 
-def is_replaceable(bridge: Json, info: Json) -> bool:
-    """Return whether we may create the bridge, or replace it. `bridge` is empty if it is missing.
-
-    `info` is the daemon's system information. A swarm needs the bridge at any time, and creates it itself.
-    """
-    is_in_swarm = (info.get("Swarm") or {}).get("LocalNodeState", "inactive") != "inactive"
+def is_replaceable(bridge: Json, *, is_in_swarm: bool) -> bool:
+    """Return whether we may create or replace the bridge, which is empty if it is missing. A swarm owns its bridge."""
     return not is_in_swarm and not bridge.get("Containers")
 
 

@@ -128,7 +128,8 @@ def test_ports_that_the_daemon_keeps_local_are_not_opened(pair: Pair) -> None:
     a.host.stop_docker()
     a.host.dockerd_options = ("--default-network-opt=bridge=com.docker.network.bridge.host_binding_ipv4=127.0.0.1",)
     a.host.start_docker()
+    a(f"docker run -d --name=other --net=docker_gwbridge {IMAGE} sleep 1000")
     assert "would open them" in a.refusal("weave compose-up $A")
-    a("docker network rm docker_gwbridge; weave compose-up $A")
+    a("docker rm -f other; weave compose-up $A")
     assert a("docker port local-web-1") == "80/tcp -> 127.0.0.1:8081"
     assert "enable_icc:false" in a("docker network inspect -f '{{.Options}}' docker_gwbridge")
