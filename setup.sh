@@ -103,6 +103,8 @@ done
 # Prefer the distribution's Python: the package runs on it, and it is faster than a default build from source.
 python=/usr/bin/python3
 $python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
+# Only root can install its venv module.
+[ "$(id -u)" = 0 ] || $python -c 'import ensurepip' 2>/dev/null || python=python3
 [ -x "$venv/bin/python" ] || $python -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
