@@ -32,6 +32,7 @@ def guest_findings(own_bridge: str) -> Iterator[Finding]:
     """Yield a warning for each bridge whose guests FORWARD would cut off. Raises: OSError."""
     links = interfaces()
     others = [link for link in links if link.kind == "bridge" and link.name != own_bridge]
+    others = [link for link in others if not RUNTIME_BRIDGE.fullmatch(link.name)]
     routed = with_default_route([link.index for link in others]) if others else ()
     bridges = [link.name for link in others if joins_uplink_and_guests(link, links, routed)]
     if not bridges:
@@ -51,7 +52,7 @@ def joins_uplink_and_guests(bridge: Interface, links: Sequence[Interface], route
     ports = [link for link in links if link.master == bridge.index and link.kind != "dummy"]
     guests = [port for port in ports if port.kind in GUEST_KINDS and not NIC_NAME.match(port.name)]
     has_uplink = len(guests) < len(ports) or (bridge.index in routed and len(ports) > 1)
-    return bool(guests) and has_uplink and not RUNTIME_BRIDGE.fullmatch(bridge.name)
+    return bool(guests) and has_uplink
 
 
 def drops_bridged_frames(table: Sequence[str], bridge: str) -> bool:

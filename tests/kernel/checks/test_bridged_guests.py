@@ -42,3 +42,8 @@ def test_commands_of_the_advised_unit_restore_the_lan_and_end_the_warning() -> N
     is_reached, advice = after_boot()
     assert not is_reached
     assert after_boot(*re.findall(r"'ExecStart=([^']+)'", advice)) == (True, "")
+
+
+@pytest.mark.parametrize("name", ["weave", "docker0"])
+def test_our_bridge_and_dockers_are_left_out(name: str) -> None:
+    assert after_boot(f"ip link set br0 down; ip link set br0 name {name}; ip link set {name} up")[1] == ""

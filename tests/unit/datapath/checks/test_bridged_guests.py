@@ -26,7 +26,6 @@ DOCKER = """\
         ("br0", "enp3s0:", True, False),
         ("virbr0", "virbr0-nic:dummy vnet0:tun vnet1:tun", False, False),
         ("cni0", "veth1:veth veth2:veth", False, False),
-        ("docker0", "enp3s0: veth1:veth", False, False),
     ],
 )
 def test_bridge_needs_an_uplink_and_a_guest(name: str, ports: str, has_default_route: bool, expected: bool) -> None:
