@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from adapters.agent.storage.journal_file import JournalFile
 from adapters.shared.options.settings import parse
 from adapters.shared.peer_name import (
@@ -68,7 +70,11 @@ def test_changed_machine_id_keeps_the_peer_name_and_warns_until_confirmed(tmp_pa
     assert len(keep_name(tmp_path, NAME, machine="one")) == 1
 
 
-def test_corrupt_or_unwritable_name_files_do_not_prevent_a_launch(tmp_path: Path) -> None:
+def test_corrupt_or_unwritable_name_files_do_not_prevent_a_launch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A container may have no machine ID.
+    monkeypatch.setattr("adapters.shared.peer_name.machine_identity", lambda *_: "one")
     derived = name_at_launch(tmp_path)
     (tmp_path / JOURNAL_FILE).write_bytes(b"no database" * 1000)
     (tmp_path / NAME_FILE).write_bytes(b"\xff\0" * 100_000)

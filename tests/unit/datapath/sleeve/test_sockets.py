@@ -18,6 +18,7 @@ from datapath.sleeve.sockets import (
     text_of,
     unbound_socket,
 )
+from tests.support.marks import NEEDS_PRIVILEGES
 
 
 def test_datagrams_dropped_because_of_a_full_buffer_are_counted() -> None:
@@ -55,6 +56,7 @@ def source_address(source: socket.socket) -> Address:
 
 
 @pytest.mark.parametrize(("loopback", "headers"), [("127.0.0.1", 28), ("::1", 48)])
+@NEEDS_PRIVILEGES
 def test_ipv4_and_ipv6_have_separate_sockets_and_report_plain_addresses(loopback: str, headers: int) -> None:
     port, remote_port = free_port(), free_port()
     unconnected = open_unconnected("", port)
@@ -72,6 +74,7 @@ def test_ipv4_and_ipv6_have_separate_sockets_and_report_plain_addresses(loopback
         sock.close()
 
 
+@NEEDS_PRIVILEGES
 def test_worker_bound_to_an_ipv4_address_can_still_connect_over_ipv6() -> None:
     port = free_port()
     (sock,) = open_unconnected("127.0.0.1", port)
@@ -82,12 +85,14 @@ def test_worker_bound_to_an_ipv4_address_can_still_connect_over_ipv6() -> None:
     sock.close()
 
 
+@NEEDS_PRIVILEGES
 def test_listen_address_may_be_a_hostname() -> None:
     (sock,) = open_unconnected("localhost", free_port())
     assert sock.getsockname()[0] == "127.0.0.1"
     sock.close()
 
 
+@NEEDS_PRIVILEGES
 def test_without_ipv6_there_is_only_an_ipv4_socket(monkeypatch: pytest.MonkeyPatch) -> None:
     real_socket = socket.socket
 
