@@ -56,6 +56,7 @@ def test_address_assigned_on_several_hosts_ends_up_on_one_despite_faults(seed: i
     indexes = range(HOSTS)
     hosts = tuple(HostSpec(f"h{index}", tuple(HostIndex(o) for o in indexes if o != index)) for index in indexes)
     steps = tuple(random_steps(random.Random(seed)))
+    steps = tuple(step for step in steps if step.at_ms < FAULTS_END_MS + 1000)
     report = play(Scenario(f"mobility/{seed}", hosts, "10.32.0.0/24", "seed", FAULTS_END_MS + 1000, steps))
     assert not report.violation
     assert sum(isinstance(step.action, actions.Attach) for step in report.scenario.steps) > 3
