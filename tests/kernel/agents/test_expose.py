@@ -20,10 +20,11 @@ from datapath.netns import run_in
 from tests.kernel.agents.firewalld import Firewalld, UnavailableError
 from tests.kernel.edge_world import RESPONSE_TIMEOUT_S, World, lab_text
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
+from tests.support.privileges import NEEDS_PRIVILEGES
 from tests.support.timeouts import REPAIR_TIMEOUT_S
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wne{os.getpid()}"
 RANGE = "10.32.0.0/12"
 BRIDGE_IPV6, EXTERNAL_IPV6 = "fd00:7::1/64", "fd00:8::2"

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import pytest
-
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import NO_AGENT, consensus, lab_file, quiet_lab
+from tests.support.privileges import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_10_0, released_weave
 from tests.support.waiting import eventually, eventually_contains
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NETWORK, ROUTE = ("--network", "shop_default"), "10.61.0.0/16"
 IMPORT = ("weave", "service", "import", "nas", "192.0.2.7:53", "--port=53/udp", "--on=all")
 OLD_OPTIONS = ("--no-dns", "--proxy=false", "--plugin=false", "--nickname=B", "--name=7e:00:00:00:00:0b")

@@ -14,9 +14,10 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.kernel.agents.services_lab import Poller, World, exchange, lab_text
+from tests.support.privileges import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnv{os.getpid()}"
 DATABASE = "203.0.113.7"
 """An address of `far` that is reachable over either of its links."""

@@ -14,9 +14,10 @@ from adapters.command.lab.hosts import Lab, command
 from tests.support import browser as browsers
 from tests.support.browser import Browser, BrowserError
 from tests.support.labs import consensus, lab_file, quiet_lab
+from tests.support.privileges import NEEDS_PRIVILEGES
 
 pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
+    NEEDS_PRIVILEGES,
     pytest.mark.skipif(
         browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
     ),

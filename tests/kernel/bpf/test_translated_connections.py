@@ -6,7 +6,6 @@ Replies must reach the client, and the server container must see the client's ad
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -27,8 +26,9 @@ from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
 from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, RANGE, WAIT_S, World, exchange
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 RANGE_IPV6 = "fd00:32::/64"
 CLIENT, REMOTE, LOCAL = "10.32.0.1", "10.32.0.2", "10.32.0.3"
 """The containers. `CLIENT` (the client) and `LOCAL` are on host A, which does the DNAT; `REMOTE` is on B."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -11,8 +10,9 @@ from core.kernel.nat_objects import BridgeAddress
 from datapath.devices import exposed_addresses
 from datapath.netlink.interfaces import find_created
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 def observed(bridge: str) -> list[BridgeAddress]:

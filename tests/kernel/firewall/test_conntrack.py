@@ -28,8 +28,9 @@ from tests.kernel.flows_world import (
     udp,
 )
 from tests.kernel.services_world import wait_for_stale_flows
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import os
-
-import pytest
-
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import iptables_accept, nat
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.firewall.commands import run
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 NAT_RULES = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 from collections.abc import Iterator
@@ -12,9 +11,10 @@ import pytest
 from datapath.devices.gratuitous_arp import checksum
 from tests.kernel.datapath_world import Namespace, sh
 from tests.kernel.services_world import GATEWAY, World, exchange
+from tests.support.privileges import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 ONE, PORT = "10.32.0.1", 8000
 SYN, RST, ACK = 2, 4, 16
 

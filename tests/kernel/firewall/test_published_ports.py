@@ -11,8 +11,9 @@ import pytest
 from core.kernel.nat_objects import Listener
 from datapath.firewall.published_ports import PortsTable
 from datapath.netns import run_in
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 LIST = ("nft", "list", "chain", "inet", "weave-ports", "output")
 PORTS = (
     Listener("sctp", "", 9, (("10.32.0.7", 9),)),

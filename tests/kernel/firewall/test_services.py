@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Iterator
 
@@ -12,8 +11,9 @@ from core.kernel.nat_objects import Listener
 from core.kernel.objects import Done, Verb
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
 from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, World, exchange, send_syns, wait_for_stale_flows
+from tests.support.privileges import NEEDS_PRIVILEGES
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
 CONNECTIONS = 60
 """With this many connections, one of three endpoints gets none in about one of ten billion runs."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 import threading
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -31,9 +30,10 @@ from tests.kernel.flows_world import (
     udp,
 )
 from tests.kernel.services_world import DELETION_S, wait_for_stale_flows
+from tests.support.privileges import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+pytestmark = NEEDS_PRIVILEGES
 
 
 @pytest.fixture
