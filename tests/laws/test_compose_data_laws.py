@@ -13,7 +13,14 @@ from dataclasses import dataclass, field, replace
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+    initialize,
+    invariant,
+    precondition,
+    rule,
+    run_state_machine_as_test,
+)
 
 from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks
 from adapters.command.compose.runner import Runner
@@ -155,7 +162,8 @@ class ThreeHosts(RuleBasedStateMachine):
         before = self.memory[at]
         if self.is_forced:
             # The user has given up the other hosts' data, but one that has not been told keeps using its own.
-            kept = {*placed_on, *self._running()} - {at}
+            keeps_running = at in placed_on and at in self._running() and self.in_use.get(at) == self.sources[self.db]
+            kept = {other for other in (*placed_on, *self._running()) if other != at or keeps_running}
             self.in_use = {other: storage for other, storage in self.in_use.items() if other in kept}
         elif placed_on != before.placed_on and self.in_use:
             if at in placed_on and at not in self.in_use:
@@ -175,8 +183,13 @@ class ThreeHosts(RuleBasedStateMachine):
             other
             for other in others
             if not (is_replica and other in memory.placed_on)
-            if other not in memory.containers_on or (other in self._running() and self.hosts[other].is_on)
+            if other not in memory.containers_on or self._may_have_it_back(other, memory)
         ]
+
+    def _may_have_it_back(self, at: str, memory: Memory) -> bool:
+        """A host that was given the database back runs it, and not under a name that it had lost before."""
+        host = self.hosts[at]
+        return host.is_on and at in self._running() and any(name in host.by_service for name in (memory.name, self.db))
 
     def _may_be_a_copy(self, at: str) -> bool:
         """After `down`, files on a host that was never placed look like a copy of those that are said to be in use."""
@@ -255,8 +268,16 @@ class ThreeHosts(RuleBasedStateMachine):
         return replicas
 
 
-# Shrinking takes minutes, and a run is short enough to read as it is.
-ThreeHosts.TestCase.settings = settings(
-    max_examples=150, stateful_step_count=25, phases=[Phase.generate], report_multiple_bugs=False
-)
-test_a_service_never_starts_on_other_storage_unless_forced = ThreeHosts.TestCase
+def test_a_service_never_starts_on_other_storage_unless_forced() -> None:
+    # Shrinking takes minutes, and a run is short enough to read as it is.
+    quick = settings(max_examples=150, stateful_step_count=25, phases=[Phase.generate], report_multiple_bugs=False)
+    run_state_machine_as_test(ThreeHosts, settings=quick)
+
+
+def test_a_renamed_service_is_known_by_its_definition_if_its_container_had_other_storage() -> None:
+    hosts = ThreeHosts()
+    hosts.install("shop_data", first="a", has_variable=True)
+    hosts.place_everywhere(["b", "c", "a"], db_on="c", force=True)
+    hosts.rename()
+    hosts.place("a", db_on="a", web_on="c", force=False)
+    assert hosts.memory["a"].placed_on == "c"

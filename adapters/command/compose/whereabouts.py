@@ -92,9 +92,11 @@ def data_records(
     for evidence in found:
         name, hosts = evidence.service, placement[evidence.service]
         former_names = (*evidence.former_names, *(earlier[name].former_names if name in earlier else ()))
+        # The container here may use other storage than the definition, by which other hosts create theirs.
+        storage = (*evidence.storage, *data.declared(project, name, situation))
         records[name] = DataRecord(
             hosts=hosts,
-            storage=sorted({storage.identity for storage in evidence.storage}),
+            storage=sorted({item.identity for item in storage}),
             overruled=sorted(evidence.with_container - {*hosts, situation.me}),
             former_names=[it for it in dict.fromkeys(former_names) if _is_orphaned(project, it, situation)],
         )
