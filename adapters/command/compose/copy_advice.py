@@ -86,7 +86,9 @@ def _set_aside(kind: Kind, destination: str) -> str:
     name = shlex.quote(destination)
     if kind is Kind.FILE:
         return f"mv -n {name} {name}{ASIDE}"
-    script = f"ls -A /old | grep -q . && {REFUSE}; cp -a /v/. /old && find /v -mindepth 1 -delete"
+    # Some builds of BusyBox lack `find -delete`.
+    empty = "find /v -mindepth 1 -maxdepth 1 -exec rm -r {} +"
+    script = f"ls -A /old | grep -q . && {REFUSE}; cp -a /v/. /old && {empty}"
     return f"docker run --rm -v {name}:/v -v {name}{ASIDE}:/old busybox sh -c {shlex.quote(script)}"
 
 

@@ -34,7 +34,9 @@ def copy_succeeds(command: str, source: Directory, target: Directory) -> bool:
     source(f"{SSH}; {command}")
     data = base64.b64decode(source("cat /tmp/input"))
     target.host("sh", "-ec", "cat >/tmp/input", data=data)
-    return target.try_run(f"{source('cat /tmp/command')} </tmp/input").returncode == 0
+    result = target.try_run(f"{source('cat /tmp/command')} </tmp/input")
+    assert result.returncode == 0 or "the target has files" in result.stdout, result
+    return result.returncode == 0
 
 
 def rows(directory: Directory, statement: str = "SELECT 1") -> str:
