@@ -6,7 +6,7 @@ import io
 import tarfile
 
 IMAGE = "weavenet-test/busybox:1"
-PROGRAMS = "cat grep hostname httpd id ip ls nc nslookup ping sh sleep true wc wget"
+PROGRAMS = "cat grep hostname httpd id ip ls nc nslookup ping sh sleep tar true wc wget"
 PAGE = b"hello\n"
 
 
