@@ -33,7 +33,7 @@ class Declarations(Component):
         self._context = context
         self._tracker = tracker
         self._inventory = inventory
-        self._published = {read_project_key(key): record for key, record in context.facts.of(context.me, ProjectRecord)}
+        self._origin, self._published = context.facts.me, _own_records(context)
         self._wanted = dict(self._published)
         """It differs from what is published while the stream has no room."""
         self._lacks_room = self._has_left = False
@@ -70,6 +70,10 @@ class Declarations(Component):
 
     def facts_changed(self) -> None:
         """Follow the containers that have changed, after the inventory has published them."""
+        if self._origin != self._context.facts.me:
+            # A journal that was rolled back gives way to a new stream, which lacks the facts of earlier runs.
+            self._origin, self._published = self._context.facts.me, _own_records(self._context)
+            self._write()
         if not self._wanted:
             self._unpublished.clear()
             return
@@ -134,3 +138,7 @@ class Declarations(Component):
                 self._published[name] = record
                 context.write(change)
         self._lacks_room = self._wanted != self._published
+
+
+def _own_records(context: Context) -> dict[str, ProjectRecord]:
+    return {read_project_key(key): record for key, record in context.facts.of(context.me, ProjectRecord)}

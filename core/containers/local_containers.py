@@ -32,14 +32,17 @@ class LocalContainers:
     def __init__(self, context: Context, tracker: Tracker) -> None:
         self._context = context
         self._tracker = tracker
-        facts = context.facts.of(context.me, LocalContainerRecord)
-        self.published = {read_local_container_key(key): record for key, record in facts}
+        self._origin, self.published = context.facts.me, _own_records(context)
         self._inherited = OrderedSet(self.published)
         """The containers of an earlier run, until Docker has shown which still exist."""
 
     def update(self) -> list[str]:
         """Follow the containers that the tracker has found changed; return those that have had to make room."""
         changed = self._tracker.changed
+        if self._origin != self._context.facts.me:
+            # A journal that was rolled back gives way to a new stream, which lacks the facts of earlier runs.
+            self._origin, self.published = self._context.facts.me, _own_records(self._context)
+            changed = (*changed, *self._tracker.containers)
         if self._inherited and self._tracker.is_complete:
             changed, self._inherited = (*changed, *self._inherited), OrderedSet()
         for ident in changed:
@@ -80,6 +83,11 @@ class LocalContainers:
         if other is not None:
             self._write(other, None)
         return other is not None
+
+
+def _own_records(context: Context) -> dict[str, LocalContainerRecord]:
+    facts = context.facts.of(context.me, LocalContainerRecord)
+    return {read_local_container_key(key): record for key, record in facts}
 
 
 def _record(container: Container, description: Description) -> LocalContainerRecord | None:

@@ -6,7 +6,7 @@ import pytest
 
 from core.types import Instant
 from core.views.projects.view import project_view
-from sim.actions import CutPower, Kill, PlaceProject, PruneContainers, RemovePeers, Split, Start
+from sim.actions import BackUp, CutPower, Heal, Kill, PlaceProject, PruneContainers, RemovePeers, RollBack, Split, Start
 from sim.checks import projects
 from sim.faults.docker_plugin import JOB, StartPluginContainer, StopPluginContainer
 from sim.faults.projects import DATABASE, NETWORK, PROJECT, WEB
@@ -73,3 +73,17 @@ def test_a_forced_move_or_a_removal_ends_the_names_of_a_dead_host(network: Simul
     network.wait(30_000)
     assert not keeps_database(network, B)
     assert DATABASE in failing(network, B)
+
+
+def test_a_host_that_was_restored_from_a_backup_publishes_its_placement_again(network: SimulatedNetwork) -> None:
+    network.perform(BackUp(B))
+    network.perform(StartPluginContainer(B, "other", network=NETWORK))
+    network.wait(5_000)
+    assert network.perform(RollBack(B), Split((B,)), Start(B)) == [True] * 3
+    network.wait(3_000)
+    network.perform(Heal())
+    network.wait(30_000)
+    assert network.world.hosts[B].replica.facts.me.incarnation > 1
+    network.perform(CutPower(A))
+    network.wait(70_000)
+    assert keeps_database(network, B)
