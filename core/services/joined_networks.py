@@ -90,6 +90,7 @@ class JoinedNetworks(Component):
         self._has_work = False
         """Whether the last `reconcile` left an address to add or remove, or a command waiting."""
         self._seen: tuple[object, ...] = ()
+        self._is_timer_set = False
 
     # Commands and events.
 
@@ -133,7 +134,7 @@ class JoinedNetworks(Component):
 
     def timer(self, _name: str) -> None:
         """Refuse the commands that have waited too long, and check everything again."""
-        self._seen = ()
+        self._seen, self._is_timer_set = (), False
         for request, waiting in tuple(self._waiting.items()):
             if self._context.at.mono_ms >= waiting.since_ms + DEADLINE_MS:
                 del self._waiting[request]
@@ -144,7 +145,7 @@ class JoinedNetworks(Component):
                     f"within {DEADLINE_MS // 1000} s; 'weave doctor' shows why",
                 )
         if self._waiting:
-            self._context.timer(TIMER, AGAIN_MS)
+            self._set_timer()
 
     def leave(self) -> None:
         """Leave all networks, because this host is being reset. The reset removes the addresses."""
@@ -214,7 +215,7 @@ class JoinedNetworks(Component):
         self._continue_commands(problems)
         self._has_work = is_removing or bool(self._waiting) or any(network not in self.usable for network in subnets)
         if self._has_work:
-            context.timer(TIMER, AGAIN_MS)
+            self._set_timer()
 
     # Internal.
 
@@ -224,7 +225,13 @@ class JoinedNetworks(Component):
             return
         self._waiting[request] = waiting
         self.revision += 1
-        self._context.timer(TIMER, AGAIN_MS)
+        self._set_timer()
+
+    def _set_timer(self) -> None:
+        """Leave a running timer alone: frequent changes would otherwise postpone the commands' deadline for ever."""
+        if not self._is_timer_set:
+            self._is_timer_set = True
+            self._context.timer(TIMER, AGAIN_MS)
 
     def _continue_commands(self, problems: Mapping[str, str]) -> None:
         """Finish the commands that need not wait any more. `problems` has an entry for each wanted network."""
