@@ -20,7 +20,7 @@ from datapath.netns import run_in
 from tests.kernel.agents.firewalld import Firewalld, UnavailableError
 from tests.kernel.edge_world import RESPONSE_TIMEOUT_S, World, lab_text
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import REPAIR_TIMEOUT_S
 from tests.support.waiting import eventually_equal
 

@@ -14,7 +14,7 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.kernel.agents.services_lab import Poller, World, exchange, lab_text
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_equal
 
 pytestmark = NEEDS_PRIVILEGES

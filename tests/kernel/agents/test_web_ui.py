@@ -14,7 +14,7 @@ from adapters.command.lab.hosts import Lab, command
 from tests.support import browser as browsers
 from tests.support.browser import Browser, BrowserError
 from tests.support.labs import consensus, lab_file, quiet_lab
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
     NEEDS_PRIVILEGES,

@@ -26,7 +26,7 @@ from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
 from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, RANGE, WAIT_S, World, exchange
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 RANGE_IPV6 = "fd00:32::/64"

@@ -10,7 +10,7 @@ from core.kernel.nat_objects import BridgeAddress
 from datapath.devices import exposed_addresses
 from datapath.netlink.interfaces import find_created
 from tests.kernel.new_namespace import in_new_namespace, run
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 

@@ -28,7 +28,7 @@ from tests.kernel.flows_world import (
     udp,
 )
 from tests.kernel.services_world import wait_for_stale_flows
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 

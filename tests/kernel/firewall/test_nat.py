@@ -6,7 +6,7 @@ from core.kernel.nat_objects import NatRules
 from datapath.firewall import iptables_accept, nat
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.firewall.commands import run
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 NAT_RULES = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))

@@ -11,7 +11,7 @@ import pytest
 from datapath.devices.gratuitous_arp import checksum
 from tests.kernel.datapath_world import Namespace, sh
 from tests.kernel.services_world import GATEWAY, World, exchange
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = NEEDS_PRIVILEGES

@@ -11,7 +11,7 @@ import pytest
 from core.kernel.nat_objects import Listener
 from datapath.firewall.published_ports import PortsTable
 from datapath.netns import run_in
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 LIST = ("nft", "list", "chain", "inet", "weave-ports", "output")

@@ -11,7 +11,7 @@ from core.kernel.nat_objects import Listener
 from core.kernel.objects import Done, Verb
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
 from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, World, exchange, send_syns, wait_for_stale_flows
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"

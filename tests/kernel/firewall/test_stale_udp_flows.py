@@ -30,7 +30,7 @@ from tests.kernel.flows_world import (
     udp,
 )
 from tests.kernel.services_world import DELETION_S, wait_for_stale_flows
-from tests.support.privileges import NEEDS_PRIVILEGES
+from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
