@@ -70,11 +70,11 @@ class _Expected:
         listed = sorted(cidr.partition("/")[0] for row in rows for cidr in row["Addresses"])
         exposed = host.namespace.overlay_addresses()
         yield from _compare(f"{host.name}: 'weave ps'", listed, sorted(own + exposed))
-        # A stopped container's address may still be reserved. Version 0.9.0 counts the slot of named networks.
+        # A stopped container's address may still be reserved.
         stopped = sum(each.host == host.name and each.status in STOPPED for each in self.containers)
         allocated = json.loads(host.weave("status", "--json"))["IPAM"]["ActiveIPs"]
         named = sum(each.host == host.name and each.network == NAMED for each in self.attached)
-        needed = len(listed) - named + ("named" in self.cluster.features and host.has_previous_release)
+        needed = len(listed) - named
         if not needed <= allocated <= needed + stopped:
             yield f"{host.name} has allocated {allocated} addresses for {listed} and {stopped} stopped containers"
         veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
