@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -68,7 +69,12 @@ def test_services_wait_for_a_job_on_another_host_unless_they_run_unchanged(pair:
     assert "migrate:" in b("docker inspect -f '{{.Config.Labels}}' jobs-web-1")
 
     a("docker compose down")
-    eventually(lambda: '"migrate"' not in b("weave ls --projects --json"))
+    eventually(lambda: "jobs-migrate-1" not in b("weave ls --projects --json"))
+    b("echo WORD=new >web.env; weave compose-up --timeout 0")
+
+    # The host remembers that the job has completed for as long as it has the placement.
+    a("rm /var/lib/weave-compose/jobs.yaml")
+    eventually(lambda: not any(it["CompletedOn"] for it in json.loads(b("weave ls --projects --json"))))
     b("weave compose-up --timeout 0")
     assert "web not started" in b.refusal("echo WORD=other >web.env; weave compose-up --timeout 0")
 
