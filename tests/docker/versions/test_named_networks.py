@@ -124,7 +124,7 @@ def test_commands_know_the_names_on_these_networks(pair: Pair) -> None:
     assert one("weave", "dns-lookup", "--wait", "db.shop") == address_of(two, "db", "shop")
     exported = one.try_run("weave", "service", "export", "sql", "5432", "--to", "db.shop")
     try:
-        eventually_contains(lambda: exported.stderr + one("weave", "service", "ls"), "also join the network weave")
+        eventually_contains(lambda: exported.stderr + one("weave", "service", "ls"), "--network shop")
     finally:
         one.try_run("weave", "service", "rm", "sql")
 
