@@ -208,7 +208,7 @@ def test_why_knows_projects_networks_and_stopped_containers() -> None:
     shop.web("shop_front", "shop_back"), shop.db("shop_back").stop(), shop.db("bridge:shop_back", name="shop-mq-1")
     shop.wait()
     assert shop.vps.why("shop").splitlines() == [
-        "the Compose project shop has containers on home, vps",
+        "the Compose project shop is down: db: no replica is ready: stopped",
         "shop-db-1 on home is stopped",
         "shop-mq-1 on home is not on a network that spans hosts (local bridge shop_back)",
         "shop-web-1 on vps is ready (shop_back, shop_front)",
