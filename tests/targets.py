@@ -94,6 +94,8 @@ TARGETS = {
         "tests/docker/test_proxy_clients.py",
         "tests/docker/test_swarm.py",
         "tests/docker/versions/test_comparison_of_gateways.py",
+        "tests/docker/versions/test_compose_up_data.py::test_a_project_that_was_started_with_options",
+        "tests/docker/versions/test_compose_up_updates.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_multicast.py",
         "tests/docs/test_service_recipes.py",
