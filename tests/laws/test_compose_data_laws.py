@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field, replace
 
+import pytest
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -52,8 +53,13 @@ class Memory:
 class ThreeHosts(RuleBasedStateMachine):
     """The project has a database, whose name and storage change, and `web`, which has no data."""
 
-    @initialize(source=st.sampled_from(SOURCES), first=st.sampled_from(("a", "a", "")), has_variable=st.booleans())
-    def install(self, source: str, first: str, has_variable: bool) -> None:
+    def __init__(self, source: str) -> None:
+        super().__init__()
+        self.first_source = source
+
+    @initialize(first=st.sampled_from(("a", "a", "")), has_variable=st.booleans())
+    def install(self, first: str, has_variable: bool) -> None:
+        source = self.first_source
         self.db, self.sources, self.edits = "db", {"db": source, "web": ""}, 0
         self.hosts = {name: ModelHost(name, self.sources, self._check_start, self._check_save) for name in HOSTS}
         self.memory = {name: Memory() for name in HOSTS}
@@ -268,15 +274,16 @@ class ThreeHosts(RuleBasedStateMachine):
         return replicas
 
 
-def test_a_service_never_starts_on_other_storage_unless_forced() -> None:
+@pytest.mark.parametrize("source", SOURCES)
+def test_a_service_never_starts_on_other_storage_unless_forced(source: str) -> None:
     # Shrinking takes minutes, and a run is short enough to read as it is.
-    quick = settings(max_examples=150, stateful_step_count=25, phases=[Phase.generate], report_multiple_bugs=False)
-    run_state_machine_as_test(ThreeHosts, settings=quick)
+    quick = settings(max_examples=40, stateful_step_count=25, phases=[Phase.generate], report_multiple_bugs=False)
+    run_state_machine_as_test(lambda: ThreeHosts(source), settings=quick)
 
 
 def test_a_renamed_service_is_known_by_its_definition_if_its_container_had_other_storage() -> None:
-    hosts = ThreeHosts()
-    hosts.install("shop_data", first="a", has_variable=True)
+    hosts = ThreeHosts("shop_data")
+    hosts.install(first="a", has_variable=True)
     hosts.place_everywhere(["b", "c", "a"], db_on="c", force=True)
     hosts.rename()
     hosts.place("a", db_on="a", web_on="c", force=False)
