@@ -41,6 +41,7 @@ TARGETS = {
         "tests/unit/test_sanitizers.py",
         # Laws, simulations and unit tests that take more than some seconds, and the simulator's own tests.
         "tests/laws/test_any_facts_laws.py",
+        "tests/laws/test_compose_data_laws.py",
         "tests/laws/test_ipam_laws.py",
         "tests/laws/test_recording_laws.py",
         "tests/laws/test_wire_laws.py::test_arbitrary_field_values",

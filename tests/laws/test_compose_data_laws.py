@@ -116,11 +116,14 @@ class ThreeHosts(RuleBasedStateMachine):
             self.in_weave_yaml[to] = self.in_weave_yaml[source]
         self.hosts[to].paths_with_files |= {it for it in self.hosts[source].paths_with_files if "/shop/" in it}
 
-    @rule()
-    def rename(self) -> None:
+    @rule(then_up_on=st.sampled_from(("", "", HOSTS)))
+    def rename(self, then_up_on: str) -> None:
         self.edits += 1
         old, self.db = self.db, f"db{self.edits}"
         self.sources[self.db] = self.sources.pop(old)
+        # The usual next command after an edit.
+        for at in then_up_on:
+            self.compose(at, "up")
 
     @precondition(lambda self: all(self.memory[at].name == self.db for at in HOSTS))
     @rule(source=st.sampled_from(SOURCES[:-1]))
@@ -285,6 +288,6 @@ def test_a_renamed_service_is_known_by_its_definition_if_its_container_had_other
     hosts = ThreeHosts("shop_data")
     hosts.install(first="a", has_variable=True)
     hosts.place_everywhere(["b", "c", "a"], db_on="c", force=True)
-    hosts.rename()
+    hosts.rename(then_up_on="")
     hosts.place("a", db_on="a", web_on="c", force=False)
     assert hosts.memory["a"].placed_on == "c"
