@@ -53,8 +53,11 @@ def snapshot(simulation: Simulation) -> None:
             raise Violation(f"I6: {host.name} keeps {wrong[0][0]}, which it has not placed on an unreachable host")
         # The names of a host that has been removed or revoked go.
         removed = [read_retired_key(key) for _, key, _ in replica.facts.all(RetiredRecord)]
+        # A reinstalled host shares its nickname with its predecessor, and the placement means only one of them.
+        nicknames = {peer: record.nickname for peer, _, record in replica.facts.all(PeerRecord)}
         for name, peer in placed.items() if not simulation.scenario.host_keys else ():
-            if name not in kept and peer not in removed:
+            is_ambiguous = list(nicknames.values()).count(nicknames[peer]) > 1
+            if name not in kept and peer not in removed and not is_ambiguous:
                 raise Violation(f"I6: {host.name} withholds {name[0]}, which it has placed on an unreachable host")
 
 
