@@ -49,8 +49,8 @@ class NetworkChecks:
         self._duplicates = duplicates
         self._allocations: dict[tuple[int, str], Allocation] = {}
         self._seen: dict[int, tuple[int, int]] = {}
-        self._own_cidrs: dict[int, tuple[str, ...]] = {}
-        """The addresses that each host had itself when it was last checked."""
+        self._own_addresses: dict[int, tuple[tuple[str, str], ...]] = {}
+        """The networks and addresses that each host had itself when it was last checked."""
         self._joined = JoinedChecks(simulation)
 
     def applied(self, host: Host) -> None:
@@ -99,10 +99,13 @@ class NetworkChecks:
         """Check the addresses that a host has just chosen for itself. Raises: Violation."""
         key, known = attachment_key(*EXPOSED), self._joined.networks
         own = replica.facts.get(host.config.peer, key, AttachmentRecord)
-        before, now = self._own_cidrs.get(host.index, ()), () if own is None else own.addresses
-        self._own_cidrs[host.index] = now
-        for _, record in replica.facts.of(host.config.peer, JoinedRecord):
-            if record.address not in now or record.address in before:
+        records = (record for _, record in replica.facts.of(host.config.peer, JoinedRecord))
+        held = [record for record in records if own is not None and record.address in own.addresses]
+        # A single event may take an address from one network, and give it to another.
+        before = self._own_addresses.get(host.index, ())
+        self._own_addresses[host.index] = tuple((record.network, record.address) for record in held)
+        for record in held:
+            if (record.network, record.address) in before:
                 continue
             cidr = cidr_of(record.address)
             # An address that the host has had may have returned from its disk or from a peer.
