@@ -9,7 +9,7 @@ traffic has no problem: a relay or the sleeve is only a notice (`info`). Verdict
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from core.config import Config
@@ -24,12 +24,13 @@ from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
 from core.views import container_findings
 from core.views.advice import advice_for
 from core.views.advice import ports_text as ports_text
-from core.views.containers import CONNECTED, NOT_CONNECTED, THIS_HOST, host_states
+from core.views.containers import CONNECTED, THIS_HOST, host_states
 from core.views.past_status import NOT_IN_HISTORY
 from core.views.projects.types import Projects
 from core.views.projects.view import project_view
 from core.views.shared_dns_names import shared_name_problems
 from core.views.status import Status
+from core.views.unreachable_hosts import with_unreachable_hosts
 
 NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 """Failed connections that are harmless, or that an alarm reports already."""
@@ -46,11 +47,8 @@ def all_problems(
     """
     states = host_states(status, facts)
     reached = {peer: None for peer, state in states.items() if state in (THIS_HOST, CONNECTED)}
-    lost: dict[str, str] = {
-        peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers if states.get(peer.peer) == NOT_CONNECTED
-    }
     problems = (
-        *_with_unreachable_hosts(list_problems(status), lost),
+        *with_unreachable_hosts(list_problems(status), status, facts, states),
         *container_findings.unhealthy_containers(facts, reached),
         *(projects or project_view(status, facts)).problems,
         *container_findings.differing_containers(facts, reached),
@@ -89,22 +87,6 @@ def list_notices(status: Status) -> tuple[ReportedProblem, ...]:
     """Return the suggestions that are no problems. They have the verdict `info`."""
     notices = (*_dns_server(status), *_connections(status), *_unused_subnets(status), *_unlocked(status))
     return tuple(notice for notice in notices if notice.verdict == INFO)
-
-
-def _with_unreachable_hosts(problems: Iterable[ReportedProblem], lost: Mapping[str, str]) -> Iterator[ReportedProblem]:
-    """Report each unreachable host once, with its failed connection if there is one. `lost` has their nicknames."""
-    left = dict(lost)
-    for problem in problems:
-        if name := left.pop(problem.peer, ""):
-            text = f"{name} is unreachable: {problem.result}"
-            advice = "; if it is, ".join(filter(None, (f"check that {name} is up", problem.advice)))
-            yield replace(problem, result=text, advice=advice, kind=Problem.PEER_UNREACHABLE, subject=name)
-        else:
-            yield problem
-    for peer, name in left.items():
-        text, advice = f"{name} is unreachable", "check that it is up, and run 'weave doctor' there"
-        advice += "; if it is gone for good, use 'weave rmpeer'"
-        yield ReportedProblem(WARNING, "peers", text, advice, peer, kind=Problem.PEER_UNREACHABLE, subject=name)
 
 
 def _unlocked(status: Status) -> Iterator[ReportedProblem]:

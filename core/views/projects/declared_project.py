@@ -162,7 +162,7 @@ class DeclaredProject:
             f"{hosts_text(self.facts, (it.peer for it in others))}, and run {_command(latest)} there"
         )
         if lost := [it.peer for it in others if not is_reached(self.states, it.peer)]:
-            advice += f"; if {hosts_text(self.facts, lost)} will not return, use 'weave rmpeer'"
+            advice += f"; if {hosts_text(self.facts, lost)} will not return, run 'weave rmpeer {' '.join(lost)}'"
         problem = warning(Problem.PROJECT_DIFFERS, CHECK, result, f"{advice}. {self._how_to_end()}", subject=self.name)
         yield replace(problem, peer=others[0].peer)
 
