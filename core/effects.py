@@ -54,7 +54,8 @@ class Send:
 class Dial:
     """Connect to another agent, then report `LinkUp` or `DialFailed`. Host names are resolved on every attempt.
 
-    An attempt for the same target that is still in progress is cancelled without a report.
+    `DialProgressed` reports the stages on the way. An attempt for the same target that is still in progress is
+    cancelled without a report.
     """
 
     target: str

@@ -25,7 +25,16 @@ from core.component import Component
 from core.context import Context
 from core.dns.registry import Registry
 from core.facts.keys import peer_key
-from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
+from core.facts.types import (
+    NAMES,
+    AttachmentRecord,
+    LastAddresses,
+    LinkRecord,
+    PeerRecord,
+    TargetList,
+    TargetRecord,
+    put,
+)
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.ipam.allocation.allocator import Allocator
@@ -114,7 +123,7 @@ class Incarnations(Component):
             "the journal was rolled back: peers hold newer facts from this host; continuing as incarnation "
             f"{me.incarnation}",
         )
-        present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord, TargetList))
+        present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, LastAddresses, TargetRecord, TargetList))
         facts = [
             Change(fact.key, fact.kind, fact.body)
             for fact in self._pending_writes.own.live()

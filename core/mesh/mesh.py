@@ -20,7 +20,7 @@ from dataclasses import replace
 
 from core.component import Component
 from core.context import Context
-from core.events import DialFailed, KernelDumped, Started
+from core.events import DialFailed, DialProgressed, DialStage, KernelDumped, Started
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.health.diagnostic import ReportedProblem, alarm
@@ -30,13 +30,15 @@ from core.kernel.scope import EVERYTHING
 from core.mesh.build_status import describe
 from core.mesh.capacity import full_alarms
 from core.mesh.connections.configured_targets import targets_in
+from core.mesh.connections.dial_attempts import DialAttempts
 from core.mesh.connections.dialler import Dialler
+from core.mesh.connections.member_dialler import MemberDialler
 from core.mesh.connections.passwords import password_alarms
 from core.mesh.connections.reauthentication import Renewal
+from core.mesh.connections.remembered_addresses import RememberedAddresses
 from core.mesh.connections.session import Closed
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.sparse_graph import SparseGraph
-from core.mesh.connections.subnet_dialler import SubnetDialler
 from core.mesh.gossip.gossip import Gossip
 from core.mesh.gossip.message_relay import Relay
 from core.mesh.routing.held_links import HeldLinks
@@ -66,12 +68,16 @@ class Mesh(Component):
         self._context = context
         self.transport_selection = TransportSelection(context)
         self.sessions = Sessions(context, self.transport_selection)
-        self.dialler = Dialler(context, self.sessions)
-        self.subnet_dialler = SubnetDialler(context, self.sessions, self.dialler)
-        self.sessions.take_expected_peers = self.subnet_dialler.take_expected_peers
+        self.dial_attempts = attempts = DialAttempts(context)
+        remembered = RememberedAddresses(context, self.sessions.own_links)
+        self.dialler = Dialler(context, self.sessions, attempts=attempts, remembered=remembered)
+        self.member_dialler = MemberDialler(
+            context, self.sessions, self.dialler, attempts=attempts, remembered=remembered
+        )
+        self.sessions.take_expected_peers = self.member_dialler.take_expected_peers
         self.topology = Topology(context)
         self.gossip = Gossip(context, self.sessions, self.dialler, self.topology)
-        self.renewal = Renewal(context, self.sessions)
+        self.renewal = Renewal(context, self.sessions, attempts)
         self.relay = Relay(context, self.topology, self.sessions)
         self.short_ids = ShortIds(context)
         self.sparse_graph = SparseGraph(context, self.sessions, self.dialler, self.topology, self.short_ids)
@@ -80,7 +86,7 @@ class Mesh(Component):
             self.sparse_graph,
             self.gossip,
             self.dialler,
-            self.subnet_dialler,
+            self.member_dialler,
             self.held_links,
             self,
         )
@@ -112,10 +118,17 @@ class Mesh(Component):
         self.dialler.started()
         self.facts_changed()
 
+    def dial_progressed(self, event: DialProgressed) -> None:
+        """Record the stage of a dial. After a name lookup, the time for the response to its SYN begins."""
+        self.dial_attempts.progressed(event)
+        if event.stage is DialStage.CONNECT:
+            self.dialler.dial_due()
+
     def dial_failed(self, event: DialFailed) -> None:
         """Pass the result of a dial on."""
+        self.dial_attempts.ended(event)
         self.dialler.dial_failed(event)
-        self.subnet_dialler.dial_failed(event)
+        self.member_dialler.dial_failed(event)
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
         """Use the transport to a neighbour that a previous incarnation used."""
@@ -166,7 +179,7 @@ class Mesh(Component):
             self.short_ids.settle()
         if self.topology.refresh(is_urgent=is_urgent):
             self.sparse_graph.graph_changed()
-        self.subnet_dialler.facts_changed()
+        self.member_dialler.facts_changed()
 
     def new_incarnation(self) -> None:
         """Start again after this host has begun a new incarnation: it is not in sync until it has compared again."""
@@ -240,7 +253,7 @@ class Mesh(Component):
             self.short_ids,
             in_sync=self.in_sync,
         )
-        return replace(status, unused_subnets=self.subnet_dialler.describe())
+        return replace(status, unused_subnets=self.member_dialler.describe())
 
     def _recover_links(self) -> None:
         """Resume the links to the neighbours of this host's previous incarnations, to which its kernel still forwards.

@@ -19,7 +19,7 @@ from typing import Any
 
 from core.config import Config, Recovered
 from core.effects import Effect, Persist
-from core.events import Event
+from core.events import DialProgressed, Event
 from core.facts.index import FactIndex
 from core.formats.serialization import codec_of
 from core.formats.stored_names import stored_field, stored_name
@@ -70,6 +70,10 @@ class Release:
         names = (stored_field(name) for name in kind.__slots__ if name != without)
         return self._codec_of(kind).typed({name: plain[name] for name in names})
 
+    def has_event(self, event: Event) -> bool:
+        """Return whether the release's agent reports such an event."""
+        return hasattr(sys.modules[f"{self._package}.core.events"], type(event).__name__)
+
     def of_today(self, effect: Any) -> Effect:
         """Convert an effect of the release to the current type."""
         plain = self._codec_of(type(effect)).plain(effect)
@@ -93,6 +97,8 @@ class ReleasedAgent:
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         """Handle an event, and return its effects."""
         release = self._release
+        if isinstance(event, DialProgressed) and not release.has_event(event):
+            return []
         effects = list(map(release.of_today, self._replica.apply(release.its(event), release.its(at))))
         self._absorb(delta for effect in effects if isinstance(effect, Persist) for delta in effect.deltas)
         return effects

@@ -13,6 +13,7 @@ import select
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 from adapters.agent.mesh.handshake import TOO_MANY, Handshake, HandshakeSucceeded, Refused, StreamRequested
 from adapters.agent.mesh.identity import Identity
@@ -73,7 +74,7 @@ class Authenticator:
                 if number and all(self._keys) and len(self._interrupted) < ADDRESSES_MAX:
                     self._interrupted[target] = number
                 # A password that was not tried may be the right one, so an earlier refusal proves nothing.
-                return refused
+                return replace(refused, is_guess=refused.is_guess or first is not None)
             first = first or refused
             if number + 1 >= len(attempts(self._keys, peer_has_two=refused.peer_has_two)):
                 break

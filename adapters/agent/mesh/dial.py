@@ -1,7 +1,7 @@
-"""Opens a TCP connection to a host name or address, over IPv4 or IPv6, whichever connects first.
+"""Opens a TCP connection to a host name or address, using whichever of its addresses connects first.
 
-This follows RFC 8305 ("Happy Eyeballs"), except that IPv4 is tried first and gets a longer head start. IPv4 is
-preferred because its header is smaller, and because weavenet 0.1.0 sends VXLAN only over IPv4.
+This follows RFC 8305 ("Happy Eyeballs"), except that IPv4 is tried first and each address gets a longer head start.
+IPv4 is preferred because its header is smaller, and because weavenet 0.1.0 sends VXLAN only over IPv4.
 """
 
 from __future__ import annotations
@@ -9,71 +9,126 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import ipaddress
 import os
 import socket
+from collections.abc import Callable
 from typing import Any
 
+from core.events import DialStage
+
+LOOKUP_TIMEOUT_S = 30.0
+"""The C library waits 5 s for each of up to three silent name servers, and tries twice."""
+DIAL_TIMEOUT_S = 5.0
+"""The timeout for the TCP handshake with one address. TCP retransmits a lost SYN after 1 and 3 s."""
 HEAD_START_S = 1.5
-"""IPv6 is tried as well if IPv4 has not connected in this time. By then TCP has sent its SYN twice, and the shortest
-interval between two dials (`REDIAL_MS`) has not passed yet."""
+"""The next address is tried as well if none has connected in this time. By then TCP has sent its SYN twice, and the
+shortest interval between two dials (`REDIAL_MS`) has not passed yet."""
+ADDRESSES_PER_FAMILY_MAX = 4
 CONTROL_MSS = 1_220
 """Largest TCP segment of a control connection, in both directions. It fits the minimum MTU of IPv6, so a path MTU black
 hole does not stall the connection. Many firewalls drop SYNs that announce less."""
+FAMILIES = {socket.AF_INET: "IPv4", socket.AF_INET6: "IPv6"}
+"""In order of preference."""
+
+Destination = tuple[socket.AddressFamily, Any]
+"""Any: the socket address, whose form depends on the family."""
+Attempt = asyncio.Task[socket.socket]
 
 
-async def call(host: str, port: int) -> socket.socket:
-    """Return a connection to the first address of `host` that accepts it. Raises: OSError."""
-    results = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    ipv4 = [address for family, *_, address in results if family == socket.AF_INET]
-    ipv6 = [address for family, *_, address in results if family == socket.AF_INET6]
-    if not ipv6:
-        return await _connect(socket.AF_INET, ipv4)
-    if not ipv4:
-        return await _connect(socket.AF_INET6, ipv6)
-    first = asyncio.create_task(_connect(socket.AF_INET, ipv4))
-    second = asyncio.create_task(_connect(socket.AF_INET6, ipv6, after=first))
+async def call(host: str, port: int, on_stage: Callable[[DialStage], None] = lambda _: None) -> socket.socket:
+    """Return a connection to the first address of `host` that accepts it. Raises: OSError.
+
+    For a host name, `on_stage` is called before the lookup, and before each address is tried.
+    """
+    if _is_address(host):
+        # An address must not wait for a thread, because lookups at a silent name server may occupy them all.
+        family, *_, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
+        return await _connect((family, address))
+    on_stage(DialStage.LOOKUP)
+    return await _race(await _look_up(host, port), on_stage)
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+async def _look_up(host: str, port: int) -> list[Destination]:
+    """Return the addresses of a host name, in the order in which to try them. Raises: socket.gaierror."""
+    try:
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+            results = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except TimeoutError:
+        raise socket.gaierror(socket.EAI_AGAIN, f"no response within {LOOKUP_TIMEOUT_S:g} seconds") from None
+    destinations: list[Destination] = []
+    for family in FAMILIES:
+        addresses = dict.fromkeys(address for its_family, *_, address in results if its_family == family)
+        destinations += ((family, address) for address in list(addresses)[:ADDRESSES_PER_FAMILY_MAX])
+    return destinations
+
+
+async def _race(destinations: list[Destination], on_stage: Callable[[DialStage], None]) -> socket.socket:
+    """Try each address once the earlier ones have failed or had their head start. Raises: OSError."""
+    attempts: list[Attempt] = []
     connection: socket.socket | None = None
     try:
-        for attempt in asyncio.as_completed((first, second)):
-            with contextlib.suppress(OSError):
-                connection = await attempt
+        for number, destination in enumerate(destinations, 1):
+            on_stage(DialStage.CONNECT)
+            attempts.append(asyncio.create_task(_connect(destination)))
+            connection = await _first_connection(attempts, HEAD_START_S if number < len(destinations) else None)
+            if connection is not None:
                 return connection
-        raise OSError(f"{_reason(first)} over IPv4, {_reason(second)} over IPv6")
+        raise _error_of(destinations, attempts)
     finally:
-        for task in (first, second):
-            # A task that cannot be cancelled is done: both may have connected at the same moment. Then one is closed.
-            if not task.cancel() and not task.exception() and task.result() is not connection:
-                task.result().close()
+        for attempt in attempts:
+            # A task that cannot be cancelled is done: several may have connected at the same moment.
+            if not attempt.cancel() and not attempt.exception() and attempt.result() is not connection:
+                attempt.result().close()
 
 
-async def _connect(
-    family: socket.AddressFamily, addresses: list[Any], after: asyncio.Task[socket.socket] | None = None
-) -> socket.socket:
-    """Return a connection to the first of `addresses` that accepts it.
-
-    With `after`, begin when that attempt has failed, or after `HEAD_START_S`. Raises: OSError of the last address.
-    """
-    if after is not None:
-        await asyncio.wait((after,), timeout=HEAD_START_S)
-    *others, last = addresses
-    for address in others:
-        with contextlib.suppress(OSError):
-            return await _connect_to(family, address)
-    return await _connect_to(family, last)
+async def _first_connection(attempts: list[Attempt], timeout_s: float | None) -> socket.socket | None:
+    """Return the first connection that is made; None if all attempts have failed, or after the timeout."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            while pending := [attempt for attempt in attempts if not attempt.done()]:
+                await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+                if _connection_of(attempts) is not None:
+                    break
+    return _connection_of(attempts)
 
 
-async def _connect_to(family: socket.AddressFamily, address: Any) -> socket.socket:
+def _connection_of(attempts: list[Attempt]) -> socket.socket | None:
+    return next((attempt.result() for attempt in attempts if attempt.done() and not attempt.exception()), None)
+
+
+async def _connect(destination: Destination) -> socket.socket:
+    family, address = destination
     connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, CONTROL_MSS)
-        await asyncio.get_running_loop().sock_connect(connection, address)
+        async with asyncio.timeout(DIAL_TIMEOUT_S):
+            await asyncio.get_running_loop().sock_connect(connection, address)
     except BaseException:
         connection.close()
         raise
     return connection
 
 
-def _reason(attempt: asyncio.Task[socket.socket]) -> str:
-    error = attempt.exception()
-    assert isinstance(error, OSError), "other exceptions have been raised already"
-    return os.strerror(error.errno or errno.EIO).lower()
+def _error_of(destinations: list[Destination], attempts: list[Attempt]) -> BaseException:
+    """Return the error of the last address. With both families, and without a timeout, describe the last of each."""
+    errors: dict[str, OSError] = {}
+    for (family, _), attempt in zip(destinations, attempts, strict=True):
+        error = attempt.exception()
+        assert error is not None, "all attempts have failed"
+        if not isinstance(error, OSError):
+            return error
+        errors[FAMILIES[family]] = error
+    timeouts: list[OSError] = [error for error in errors.values() if isinstance(error, TimeoutError)]
+    if timeouts or len(errors) == 1:
+        return (timeouts or list(errors.values()))[0]
+    reasons = (f"{os.strerror(error.errno or errno.EIO).lower()} over {name}" for name, error in errors.items())
+    return OSError(", ".join(reasons))

@@ -90,6 +90,8 @@ class Refused:
     code: Problem = field(default=Problem.UNKNOWN, compare=False)
     peer_has_two: bool = field(default=False, compare=False)
     """Whether the acceptor has a second password, besides the one that it used."""
+    is_guess: bool = field(default=False, compare=False)
+    """Whether the other end has been able to test a password."""
 
     @property
     def is_password_mismatch(self) -> bool:
@@ -341,7 +343,7 @@ class Handshake:
         return blake2b(self._transcript, digest_size=SECRET_SIZE, key=key, person=label).digest()
 
     def _refuse(self, code: Problem, reason: str) -> Refused:
-        self.outcome = refused = Refused(reason, code, self._peer_has_two)
+        self.outcome = refused = Refused(reason, code, self._peer_has_two, self._has_tried_password)
         self._spake = self._agreed = None
         return refused
 

@@ -27,7 +27,7 @@ from adapters.shared.peer_address import parse_target
 from core.defaults import PORT
 from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
-from core.events import DialFailed, Event, LinkDown, LinkUp, ProtocolViolated, Received
+from core.events import DialFailed, DialProgressed, DialStage, Event, LinkDown, LinkUp, ProtocolViolated, Received
 from core.health.problems import Problem, socket_problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
@@ -35,8 +35,6 @@ from core.protocol.messages import Message
 from core.protocol.wire import encode
 from core.types import HostPort, LinkId, host_port_of
 
-DIAL_TIMEOUT_S = 5.0
-"""The timeout for the DNS lookup and the TCP handshake together. TCP retransmits a lost SYN after 1 and 3 s."""
 CLOSE_TIMEOUT_S = 2.0
 """How long a closed connection may take to send its remaining data."""
 READ_SIZE = 65_536
@@ -74,10 +72,10 @@ class _Connection:
 class Transport(AgentPart):
     """All connections of one agent. Used on the asyncio thread.
 
-    The events are `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown` and `DialFailed`. A connection is reported after
-    its handshake has succeeded. Both ends then share a secret, which is in the keyring under the session name in
-    `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and as `LinkUp` followed by
-    `LinkDown` for an inbound one, so that the status shows the reason.
+    The events are `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown`, `DialProgressed` and `DialFailed`. A
+    connection is reported after its handshake has succeeded. Both ends then share a secret, which is in the keyring
+    under the session name in `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and
+    as `LinkUp` followed by `LinkDown` for an inbound one, so that the status shows the reason.
 
     Unauthenticated clients cannot lock out peers: when there are too many handshakes, the oldest is aborted.
 
@@ -203,7 +201,7 @@ class Transport(AgentPart):
     async def _dial(self, target: str) -> None:
         refused = await self._authenticator.call(target, partial(self._connect, target))
         if refused is not None:
-            event = DialFailed(target, refused.reason, refused.code)
+            event = DialFailed(target, refused.reason, refused.code, refused.is_guess)
             self._on_dial_failed(event)
             self._report(event)
 
@@ -211,8 +209,8 @@ class Transport(AgentPart):
         """Dial one connection and report it; return the reason if it fails."""
         try:
             host, port = parse_target(target, self._port or PORT)
-            async with asyncio.timeout(DIAL_TIMEOUT_S):
-                connected = await call(host, port)
+            connected = await call(host, port, lambda stage: self._report(DialProgressed(target, stage)))
+            self._report(DialProgressed(target, DialStage.HANDSHAKE))
             reader, writer = await asyncio.open_connection(sock=connected, limit=READ_SIZE)
         except TimeoutError:
             return Refused(f"dial tcp {target}: i/o timeout", code=Problem.CONNECT_TIMEOUT)

@@ -3,8 +3,8 @@
 Both are visible in the replicated records: a reset deletes the host's membership record (`home/self`), and a removal
 adds a record. A departure is therefore still known after this agent restarts. It ends when the host rejoins.
 
-The result is used to report status and problems, and by `subnet_peers`. A configured address is still dialled, because
-a host that is relaunched there without peers has no other way to rejoin.
+The result is used to report status and problems, and by `remembered_addresses`. A configured address is still
+dialled, because a host that is relaunched there without peers has no other way to rejoin.
 """
 
 from __future__ import annotations

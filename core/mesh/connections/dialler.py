@@ -28,8 +28,8 @@ forgotten peer again.
 the operator has configured or that Kubernetes lists serve only as entry points. Such a target is not dialled if its
 peer is reachable through other hosts. Only a few targets of a long list are dialled at a time.
 
-**Shared subnets.** `subnet_dialler` makes the connections over subnets that two hosts share. Discovery ignores their
-addresses, which may belong to other machines at another site.
+**Other addresses.** `member_dialler` dials members where this host has reached them before, and on shared subnets.
+Discovery ignores links over such subnets, whose addresses may belong to other machines at another site.
 
 **IPv6.** If a peer is discovered at both IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4
 address responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.
@@ -46,17 +46,17 @@ from enum import Enum, auto
 from core.component import Component
 from core.config import TARGETS_MAX
 from core.context import Context
-from core.effects import Dial
 from core.events import Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key, read_forgotten_key, read_link_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, gone, put
 from core.health.problems import Problem
 from core.mesh.connections.configured_targets import changes_to_name, named_targets
+from core.mesh.connections.dial_attempts import DialAttempts
 from core.mesh.connections.operator_splits import separated_neighbours
+from core.mesh.connections.remembered_addresses import RememberedAddresses
 from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
-from core.mesh.connections.subnet_peers import remembered_targets
 from core.mesh.routing.topology import read_graphs, separated_peers
 from core.mesh.transports.transport_selection import HOLD
 from core.ordered_set import OrderedSet
@@ -80,8 +80,8 @@ LOST_DIAL_GAP_MS = 250
 REFUSED_MS = 30_000
 """The interval between dials to a peer that rejects this host as a duplicate. Only the operator can fix that."""
 REDIAL_MS = 2_500
-"""A dial to a recently lost target is restarted after this long without a response: TCP retransmits the SYN after 1 and
-3 seconds, and then rarely."""
+"""A dial to a recently lost target is restarted after this long without a response to its SYN: TCP retransmits that
+after 1 and 3 seconds, and then rarely. It allows a round trip of 2 seconds."""
 STABLE_MS = 30_000
 """A session that was up for this long does not count as a failure."""
 EARLY_DIAL_MS = 300
@@ -121,8 +121,6 @@ class DialTarget:
     """When to dial next, on the monotonic clock."""
     wait_ms: int = 0
     """The backoff after the last failure; 0 before the first."""
-    dialled_ms: int = 0
-    """When it was last dialled, on the monotonic clock."""
     state: str = "idle"
     """`idle`, `dialling`, `linked` (a connection to it is open) or `final` (not to be dialled again)."""
     is_discovered: bool = False
@@ -151,9 +149,13 @@ class Dialler(Component):
 
     timers = (RETRY,)
 
-    def __init__(self, context: Context, sessions: Sessions) -> None:
+    def __init__(
+        self, context: Context, sessions: Sessions, *, attempts: DialAttempts, remembered: RememberedAddresses
+    ) -> None:
         self._context = context
         self._sessions = sessions
+        self._attempts = attempts
+        self._remembered = remembered
         self._dial_targets: dict[str, DialTarget] = {}
         self._by_link: dict[LinkId, str] = {}
         self._armed_ms: int | None = None
@@ -217,7 +219,7 @@ class Dialler(Component):
 
     def forget(self, request: RequestId, command: Forget) -> None:
         """Remove targets."""
-        self.remove_named(command.peers, self._peers_on_subnets())
+        self.remove_named(command.peers, self._peers_on_subnets() | self._remembered_peers())
         self._release_separated()
         self._context.answer(request)
 
@@ -445,7 +447,7 @@ class Dialler(Component):
         now = self._context.at.mono_ms
         is_retry_advanced = False
         for entry in self._dial_targets.values():
-            if entry.peer != peer or entry.early_dial != "allowed" or not entry.wait_ms or not _may_dial(entry, now):
+            if entry.peer != peer or entry.early_dial != "allowed" or not entry.wait_ms or not self._may_dial(entry):
                 continue
             due_ms = now + self._context.entropy.randint(0, EARLY_DIAL_MS)
             if due_ms < entry.due_ms or entry.state == "dialling":
@@ -472,8 +474,8 @@ class Dialler(Component):
         }
 
     def _peers_on_subnets(self) -> dict[tuple[str, int], PeerName]:
-        """Return peers by the addresses at which only `subnet_dialler` dials them."""
-        facts, config, remembered = self._context.facts, self._context.config, remembered_targets(self._context)
+        """Return peers by the addresses at which only `member_dialler` dials them."""
+        facts, config, remembered = self._context.facts, self._context.config, self._remembered.on_subnets()
         return {
             (target.host, target.port): peer
             for peer in facts.peers()
@@ -481,6 +483,15 @@ class Dialler(Component):
             for target in dialable_targets(facts, config, peer)
             if not self.has_target(target)
         }
+
+    def _remembered_peers(self) -> dict[tuple[str, int], PeerName]:
+        """Return peers by their remembered addresses, and by their nicknames, which default to the host name."""
+        peers = {}
+        for peer, target in self._remembered.ordinary().items():
+            record = self._context.facts.get(peer, peer_key(), PeerRecord)
+            for host in (target.host,) if record is None else (record.nickname, target.host):
+                peers[host, target.port] = peer
+        return peers
 
     def _peer_at(self, target: str, by_address: dict[tuple[str, int], PeerName]) -> PeerName | None:
         """Return the peer at a target; None if unknown."""
@@ -522,13 +533,7 @@ class Dialler(Component):
         has_many = self._are_many(len(self.named()))
         seed_dials = sum(entry.state == "dialling" and not entry.is_discovered for entry in self._dial_targets.values())
         for entry in self._dial_targets.values():
-            if entry.state == "dialling" and self._was_lost_recently(entry) and now - entry.dialled_ms >= REDIAL_MS:
-                self._context.mark("dialler.called-anew")
-                # This attempt is replaced before it can time out, so no `DialFailed` reports it.
-                entry.dialled_ms, entry.code = now, Problem.CONNECT_TIMEOUT
-                self._context.emit(Dial(entry.target))
-            if entry.state == "dialling" and self._was_lost_recently(entry):
-                again_ms = entry.dialled_ms + REDIAL_MS
+            if entry.state == "dialling" and (again_ms := self._redial_if_unanswered(entry)) is not None:
                 next_ms = again_ms if next_ms is None else min(next_ms, again_ms)
             if entry.state != "idle" or self.is_served(entry) or self._has_session(entry, by_address):
                 continue
@@ -540,9 +545,9 @@ class Dialler(Component):
             due_ms = max(entry.due_ms, self._next_seed_dial_ms) if is_seed else entry.due_ms
             has_room = busy < DIALS_MAX and not (is_seed and seed_dials >= SEED_DIALS_MAX)
             if due_ms <= now and has_room and self._sessions.count() + busy < limit:
-                entry.state, entry.dialled_ms = "dialling", now
+                entry.state = "dialling"
                 busy, seed_dials = busy + 1, seed_dials + is_seed
-                self._context.emit(Dial(entry.target))
+                self._attempts.dial(entry.target)
                 if self._was_lost_recently(entry):
                     next_ms = now + REDIAL_MS if next_ms is None else min(next_ms, now + REDIAL_MS)
             elif due_ms > now:
@@ -550,6 +555,25 @@ class Dialler(Component):
         if next_ms is not None and (self._armed_ms is None or next_ms < self._armed_ms):
             self._armed_ms = next_ms
             self._context.timer(RETRY, next_ms - now)
+
+    def _redial_if_unanswered(self, entry: DialTarget) -> int | None:
+        """Send a new SYN to a recently lost target if that is due. Return when to check again; None for never."""
+        now_ms, since_ms = self._context.at.mono_ms, self._attempts.unanswered_since_ms(entry.target)
+        if since_ms is None or not self._was_lost_recently(entry):
+            return None
+        if now_ms - since_ms < REDIAL_MS:
+            return since_ms + REDIAL_MS
+        self._context.mark("dialler.called-anew")
+        # This attempt is replaced before it can time out, so no `DialFailed` reports it.
+        entry.code = Problem.CONNECT_TIMEOUT
+        self._attempts.dial(entry.target)
+        return now_ms + REDIAL_MS
+
+    def _may_dial(self, entry: DialTarget) -> bool:
+        """Return whether a dial is useful now: none is in progress, or the SYN of the one in progress is stale."""
+        since_ms = self._attempts.unanswered_since_ms(entry.target)
+        is_stale = since_ms is not None and self._context.at.mono_ms - since_ms >= STALE_MS
+        return entry.state == "idle" or (entry.state == "dialling" and is_stale)
 
     def _are_many(self, targets: int) -> bool:
         return self._context.config.discovery and targets > max(DIALS_MAX, self._context.config.full_mesh_max)
@@ -611,7 +635,7 @@ class Dialler(Component):
             if entry.is_silent and entry.peer not in self._sessions.links and not self.is_served(entry)
             if self._prospect(entry) is prospect
         )
-        return min(max(RECONNECT_WAIT_MS, RECONNECT_WAIT_MS * len(down) // RECONNECT_PEERS_MAX), WAIT_MAX_MS)
+        return reconnect_wait_ms(len(down))
 
     def _jittered(self, wait_ms: int) -> int:
         return self._context.entropy.randint(wait_ms // 2, wait_ms * 3 // 2)
@@ -622,11 +646,11 @@ class Dialler(Component):
             del self._dial_targets[entry.target]
 
 
+def reconnect_wait_ms(lost: int) -> int:
+    """Return the longest interval between dials to each of this many lost peers, before jitter."""
+    return min(max(RECONNECT_WAIT_MS, RECONNECT_WAIT_MS * lost // RECONNECT_PEERS_MAX), WAIT_MAX_MS)
+
+
 def _is_ipv6(target: str) -> bool:
     """Return whether a discovered target is an IPv6 address."""
     return target.startswith("[")
-
-
-def _may_dial(entry: DialTarget, now_ms: int) -> bool:
-    """Return whether a dial is useful now: none is in progress, or the one in progress is stale."""
-    return entry.state == "idle" or (entry.state == "dialling" and now_ms - entry.dialled_ms >= STALE_MS)

@@ -14,8 +14,9 @@ from zlib import crc32
 
 from core.component import Component
 from core.context import Context
-from core.effects import Dial, Send
+from core.effects import Send
 from core.log_level import LogLevel
+from core.mesh.connections.dial_attempts import DialAttempts
 from core.mesh.connections.session import RENEWAL_TIMER, RENEWALS_MAX, Session
 from core.mesh.connections.sessions import Sessions
 from core.protocol.messages import Renew
@@ -45,8 +46,9 @@ class Renewal(Component):
 
     timers = (RENEWAL_TIMER,)
 
-    def __init__(self, context: Context, sessions: Sessions) -> None:
+    def __init__(self, context: Context, sessions: Sessions, attempts: DialAttempts) -> None:
         self._context = context
+        self._attempts = attempts
         self._sessions = sessions
         self._offset_ms: int | None = None
         self._look_ms = 0
@@ -76,7 +78,7 @@ class Renewal(Component):
             session.renew_ms = now_ms + RETRY_MS
             if session.outbound:
                 # The target's name may resolve to another host by now.
-                self._context.emit(Dial(str(session.remote)))
+                self._attempts.dial(str(session.remote))
             elif _knows_renewal(session):
                 self._context.emit(Send(session.link, Renew()))
             else:

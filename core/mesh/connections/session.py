@@ -40,6 +40,19 @@ class SessionState(Enum):
     """The neighbour has sent more than messages about the connection itself, so it does not refuse this host."""
 
 
+@dataclass(frozen=True, slots=True)
+class ExpectedPeers:
+    """Who must respond to a dial (`core.mesh.connections.member_dialler`)."""
+
+    peers: tuple[PeerName, ...] = ()
+    """Empty if any peer may."""
+    by_shared_subnet: bool = False
+    """As in `LinkRecord`."""
+
+
+ANY_PEER = ExpectedPeers()
+
+
 @dataclass(slots=True)
 class Session:
     """One connection, and the session on it once Hello has been exchanged."""
@@ -65,7 +78,7 @@ class Session:
     addresses: str = ""
     """The value that this host has sent in `Hello.addresses`."""
     expected: tuple[PeerName, ...] = ()
-    """While this host withholds its Hello: the peers of which one must have answered the dial (`subnet_dialler`)."""
+    """While this host withholds its Hello: the peers of which one must have answered the dial (`member_dialler`)."""
     by_shared_subnet: bool = False
     """As in `LinkRecord`."""
     credentials: Credentials = field(default_factory=Credentials)

@@ -23,9 +23,11 @@ from core.facts.types import LinkRecord
 from core.health.problems import Problem
 from core.mesh.connections.duplicate_peers import DuplicatePeers
 from core.mesh.connections.session import (
+    ANY_PEER,
     RENEWAL_TIMER,
     RENEWALS_MAX,
     Closed,
+    ExpectedPeers,
     Session,
     SessionListener,
     SessionState,
@@ -62,8 +64,8 @@ FRESH_MS = 15_000
 """One and a half heartbeats. If a message arrived within this time, the connection worked until it closed."""
 HANDSHAKE_MS = 10_000
 """The timeout for the peer's Hello."""
-ANSWER_MS = 2_000
-"""The timeout of a liveness check. A restarted machine resets the old connection at once."""
+ANSWER_MS = 3_000
+"""The timeout of a liveness check, for round trips up to 2 s. A restarted machine resets the connection at once."""
 QUEUED_MAX = 64
 """The queue limit per waiting connection: enough for all messages that directly follow a Hello."""
 HOLD_MS = 60_000
@@ -115,8 +117,8 @@ class Sessions(Component):
         self.own_links = transports.own_links
         self.listeners: tuple[SessionListener, ...] = ()
         """Notified of each session, in this order."""
-        self.take_expected_peers: Callable[[str], tuple[PeerName, ...]] = lambda _: ()
-        """Returns the peers of which one must be at a target that has been dialled; empty if any may be."""
+        self.take_expected_peers: Callable[[str], ExpectedPeers] = lambda _: ANY_PEER
+        """Returns the peers of which one must be at a target that has been dialled."""
         self.is_network_verdict: Callable[[str], bool] = lambda _: True
         """Returns whether the reason for which one peer has rejected this host holds for the whole network."""
         self._sessions: dict[LinkId, Session] = {}
@@ -199,7 +201,7 @@ class Sessions(Component):
         now, link = context.at.mono_ms, event.link
         if event.outbound:
             self._dials += 1
-        expected = () if event.target is None else self.take_expected_peers(event.target)
+        expected = ANY_PEER if event.target is None else self.take_expected_peers(event.target)
         session = Session(
             link=link,
             outbound=event.outbound,
@@ -213,8 +215,8 @@ class Sessions(Component):
             by_old_password=event.by_old_password,
             addresses=addresses_of(event),
             credentials=event.credentials,
-            expected=expected,
-            by_shared_subnet=bool(expected),
+            expected=expected.peers,
+            by_shared_subnet=expected.by_shared_subnet,
         )
         self._sessions[link] = session
         limit = limit_of(context.config)

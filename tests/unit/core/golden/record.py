@@ -29,6 +29,7 @@ from core.facts.keys import (
     joined_key,
     kept_key,
     labels_key,
+    last_addresses_key,
     local_container_key,
     migration_key,
     node_key,
@@ -57,6 +58,7 @@ from core.facts.types import (
     JoinedRecord,
     KeptRecord,
     LabelsRecord,
+    LastAddresses,
     LocalContainerRecord,
     MigrationRecord,
     NodeRecord,
@@ -108,6 +110,7 @@ CONTAINER = ContainerRecord(
 )
 LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
 LOCAL = LocalContainerRecord("shop-db-1", "shop", "db", ("shop_default",))
+LAST_ADDRESSES = LastAddresses(("a 203.0.113.9:6783",), ("c [2001:db8::9]:6783",))
 JOINED = JoinedRecord("shop_default", "10.61.220.16/22", True, "")
 GAME = ServiceRecord(
     "game", 2, "export", "udp", 27015, (), ("server:27015",), (), "none", 7, "games", ("server:27015 games",)
@@ -164,6 +167,7 @@ def main() -> None:
         put(policy_key("default", "closed"), CLOSED),
         put(underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         put(subnet_peer_key(PeerName("a")), SubnetPeerRecord("10.0.0.9:6783")),
+        put(last_addresses_key(), LAST_ADDRESSES),
         put(target_list_key(0), TargetList(zlib.compress(b"host33\nhost34:6783\n"))),
         put(inventory_key(), InventoryRecord("0.8.0")),
         put(container_key("c7"), CONTAINER),

@@ -11,10 +11,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 import pytest
 
+from adapters.agent.mesh import dial
 from adapters.agent.mesh import transport as module
 from adapters.agent.mesh.framing import packed
 from adapters.agent.mesh.transport import Transport, TransportError
-from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
+from core.events import DialFailed, DialProgressed, DialStage, LinkDown, LinkUp, ProtocolViolated, Received
 from core.protocol.messages import Deltas, Have, Heartbeat, Message
 from core.protocol.wire import FRAME_SIZE_MAX, encode
 from core.types import HostPort, LinkId
@@ -117,6 +118,17 @@ def test_hostname_is_resolved_and_each_dial_gets_its_own_link() -> None:
     run(test)
 
 
+@pytest.mark.parametrize(("host", "stages"), [(LOOPBACK, [DialStage.HANDSHAKE]), ("localhost", list(DialStage))])
+def test_dial_reports_its_stages(host: str, stages: list[DialStage]) -> None:
+    async def test() -> None:
+        async with listening() as (peer_a, watcher), listening() as (peer_b, _):
+            peer_a.dial(f"{host}:{peer_b.port}")
+            await watcher.next(LinkUp)
+            assert [event.stage for event in watcher.all(DialProgressed)] == stages
+
+    run(test)
+
+
 def test_dial_to_a_closed_port_fails_with_connection_refused() -> None:
     async def test() -> None:
         async with listening() as (peer_a, watcher):
@@ -187,7 +199,7 @@ def unresponsive_address() -> Iterator[str]:
 
 def test_unanswered_dial_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.05)
+        monkeypatch.setattr(dial, "DIAL_TIMEOUT_S", 0.05)
         monkeypatch.setattr(module, "CLOSE_TIMEOUT_S", 0.05)
         with unresponsive_address() as target:
             async with listening() as (peer_a, watcher):
@@ -200,7 +212,7 @@ def test_unanswered_dial_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_new_dial_supersedes_a_pending_dial_to_the_same_target(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(module, "DIAL_TIMEOUT_S", 0.2)
+        monkeypatch.setattr(dial, "DIAL_TIMEOUT_S", 0.2)
         with unresponsive_address() as target:
             async with listening() as (peer_a, watcher):
                 for _ in range(3):

@@ -27,7 +27,7 @@ from adapters.agent.mesh.handshake import (
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
 from adapters.shared.password import NEWLINE_MARKER, NO_KEY, keys_of
-from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
+from core.events import DialFailed, DialProgressed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.health.problems import Problem
 from core.protocol.key_derivation import STREAM_PREAMBLE, session_of
 from core.protocol.messages import Have, Heartbeat
@@ -212,7 +212,7 @@ def test_one_dial_finds_a_common_password_if_there_is_one(dialler: bytes | None,
                 assert (up.is_sealed, up.by_old_password) == (common[0] is not None, common[0] != keys_of(dialler)[0])
             else:
                 assert "password" in (await watcher_a.next(DialFailed)).reason
-            assert len(watcher_a.events) == 1
+            assert len(watcher_a.events) - len(watcher_a.all(DialProgressed)) == 1
 
     run(test)
 
@@ -397,7 +397,7 @@ def test_closing_does_not_wait_for_handshakes() -> None:
                 await asyncio.wait_for(transport.close(), UNIT_TIMEOUT_S / 4)
                 with contextlib.suppress(ConnectionResetError):
                     assert await reader.read() == b""
-                assert not watcher.events
+                assert watcher.events == list(watcher.all(DialProgressed))
 
     run(test)
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+import pytest
+
 from core.effects import Dial
-from core.events import CommandReceived, Connect, DialFailed, Forget, LinkUp
+from core.events import CommandReceived, Connect, DialFailed, DialProgressed, DialStage, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, put
 from core.mesh.connections.dialler import (
@@ -93,6 +95,27 @@ def test_hanging_dial_to_a_recently_lost_peer_is_restarted() -> None:
     for _ in range(5):
         assert REDIAL_MS <= next_dial_in_ms(host) <= REDIAL_MS + 50
     assert host.replica.marks["dialler.called-anew"] == 5
+
+
+@pytest.mark.parametrize("stage", [DialStage.LOOKUP, DialStage.HANDSHAKE])
+def test_neither_a_timer_nor_gossip_cancels_a_lookup_or_a_handshake(stage: DialStage) -> None:
+    host, remote = host_with_a_lost_peer(ago_ms=0), RemotePeer()
+    next_dial_in_ms(host)
+    host.happens(DialProgressed(PEER_ADDRESS, stage))
+    for _ in range(20):
+        host.advance(500)
+        remote.gossip_to(host)
+        assert not of(host.fire_timer(RETRY), Dial)
+
+
+def test_each_address_of_a_name_gets_the_full_time_for_its_syn() -> None:
+    host = host_with_a_lost_peer(ago_ms=0)
+    next_dial_in_ms(host)
+    for stage, for_ms in ((DialStage.LOOKUP, 5_000), (DialStage.CONNECT, 1_500), (DialStage.CONNECT, 0)):
+        host.happens(DialProgressed(PEER_ADDRESS, stage))
+        host.advance(for_ms)
+        assert not of(host.fire_timer(RETRY), Dial)
+    assert REDIAL_MS <= next_dial_in_ms(host) <= REDIAL_MS + 50
 
 
 def test_gossip_from_a_lost_peer_triggers_an_immediate_reconnect() -> None:
