@@ -89,6 +89,7 @@ from sim.faults.reinstalls import Reinstall
 from sim.faults.removals import RemovePeers
 from sim.faults.services import BindService, Export, RemoveService, SetEndpointHealth
 from sim.faults.subnets import AllocateInSubnet
+from sim.faults.turnover import Renumber, ReplaceHost, Retire
 
 # fmt: off
 __all__ = [
@@ -164,6 +165,8 @@ __all__ = [
     "RemovePolicy",
     "RemoveService",
     "RenamePluginContainer",
+    "Renumber",
+    "ReplaceHost",
     "ReplaceMachine",
     "Reset",
     "ResetHost",
@@ -171,6 +174,7 @@ __all__ = [
     "RestartNat",
     "RestartPluginContainer",
     "RestoreNetlinkEvents",
+    "Retire",
     "Revoke",
     "RollBack",
     "ServeOnNetwork",

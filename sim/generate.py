@@ -95,8 +95,8 @@ SWARM_BASES = {
 SWARM_HOSTS_MAX = (3, 3, 3, 4)
 SWARM_MS, SWARM_LONG_MS = 50_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
 """How long it injects random faults. That is longer where hosts must time out."""
-OUTAGE_MS = 80_000
-"""The duration of the partition that follows with the feature `outage` (`sim.faults.outages`)."""
+ENDINGS_MS = {"outage": 80_000, "turnover": 130_000}
+"""The features that follow the random faults, in this order, and their durations (`sim.faults.outages`, `turnover`)."""
 FEATURES = {
     "partitions": 0.8,
     "networks": 0.8,
@@ -111,11 +111,12 @@ FEATURES = {
     "ranges": 0.3,
     "passwords": 0.15,
     "outage": 0.85,
+    "turnover": 0.35,
 }
 """With their probabilities in `swarm`."""
 PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}
-STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", "passwords")
-"""These features need a base whose hosts neither come nor go."""
+STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", "passwords", "turnover")
+"""These features need a base whose hosts neither come nor go by themselves."""
 STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", "outage", *STABLE_FEATURES)
 """Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
 PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
@@ -128,6 +129,8 @@ NARROWER = (0, 0, 1, 2)
 """Bits by which the IPv6 range is smaller than the IPv4 range, so that one family is exhausted first."""
 MIXED = 0.15
 """Probability that some hosts run a later software version."""
+WITH_TOKENS = 0.7
+"""Probability that hosts which do not know all others know only one."""
 NAT_PROBABILITY = 0.2
 """Probability that some hosts are behind NATs."""
 
@@ -212,6 +215,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         walls = _graph(entropy, count)
     if entropy.random() < NAT_PROBABILITY and profile != "cluster":
         hosts = add_lans(random.Random(f"{seed}/lans"), _add_nats(entropy, hosts, walls))
+    if not knows_all and profile != "reinstall" and (tokens := random.Random(f"{seed}/tokens")).random() < WITH_TOKENS:
+        hosts = _with_tokens(tokens, hosts, walls)
     if entropy.random() < MIXED:
         hosts = tuple(replace(host, release=entropy.choice((TODAY, NEXT))) for host in hosts)
     hosts = tuple(replace(host, starts=not shape.late or entropy.random() >= shape.late) for host in hosts)
@@ -287,7 +292,9 @@ def swarm(seed: int | str) -> Scenario:
         seed=str(seed),
         hosts=tuple(replace(host, plugin="networks" in features) for host in scenario.hosts),
         universe=entropy.choice((scenario.universe, *LARGE_RANGES)),
-        until_ms=SWARM_LONG_MS.get(base, SWARM_MS) + (OUTAGE_MS if "outage" in features else 0),
+        until_ms=SWARM_LONG_MS.get(base, SWARM_MS) + _endings_ms(features),
+        # A locked network would need invitations for the hosts that return after a purge.
+        purge_ms=PURGES_MS[0] if "turnover" in features and "lock" not in features else scenario.purge_ms,
         all_objects="guards" in features,
         password=scenario.password or "lock" in features or "passwords" in features,
         host_keys=scenario.host_keys or "lock" in features,
@@ -296,8 +303,8 @@ def swarm(seed: int | str) -> Scenario:
 
 def random_phase_ms(scenario: Scenario, features: tuple[str, ...]) -> int:
     """Return for how long the generators of a run choose requests and faults at random."""
-    is_followed = "outage" in features and scenario.until_ms > OUTAGE_MS
-    return scenario.until_ms - OUTAGE_MS if is_followed else scenario.until_ms
+    is_followed = scenario.until_ms > _endings_ms(features)
+    return scenario.until_ms - _endings_ms(features) if is_followed else scenario.until_ms
 
 
 def autoscaling(seed: int | str, count: int) -> Scenario:
@@ -374,6 +381,19 @@ def add_lans(entropy: random.Random, hosts: tuple[HostSpec, ...]) -> tuple[HostS
         else spec
         for spec in hosts
     )
+
+
+def _endings_ms(features: tuple[str, ...]) -> int:
+    return sum(duration_ms for name, duration_ms in ENDINGS_MS.items() if name in features)
+
+
+def _with_tokens(entropy: random.Random, hosts: tuple[HostSpec, ...], walls: tuple[Pair, ...]) -> tuple[HostSpec, ...]:
+    """Leave each host one target that it can dial, as if it had joined with that member's token."""
+    joined = []
+    for index, spec in enumerate(hosts):
+        dialable = [other for other in spec.targets if (index, other) not in walls and not hosts[other].behind_nat]
+        joined.append(replace(spec, targets=(entropy.choice(dialable),)) if dialable else spec)
+    return tuple(joined)
 
 
 def _families(entropy: random.Random, universe: str, *, kernels: bool) -> str:

@@ -45,6 +45,8 @@ from sim.world.world import World
 
 SNAPSHOT_MS = 1_000
 """Interval between checks of whole stores."""
+QUIET_MS = 5_000
+"""This long after the last step, only `Checks.probe` still runs every second, and the rest at this interval."""
 SETTLE_US = 900_000_000
 """The deadline for convergence. It covers a back-off of up to 6 minutes, held links, retries and gossip rounds."""
 STAY_US = 45_000_000
@@ -277,9 +279,17 @@ class Run:
                     self._apply(Step(at_ms, action))
             elif at_ms == self._snapshot_ms:
                 self._snapshot_ms += self.snapshot_every_ms
-                self.checks.snapshot()
+                self._check(at_ms)
             if not is_step and at_ms >= end_ms:
                 return
+
+    def _check(self, at_ms: int) -> None:
+        """Run the periodic checks of the safety phase. Raises: Violation."""
+        is_quiet = at_ms - (self._steps[-1].at_ms if self._steps else 0) > QUIET_MS
+        if is_quiet and self.snapshot_every_ms == SNAPSHOT_MS and at_ms % QUIET_MS:
+            self.checks.probe()
+        else:
+            self.checks.snapshot()
 
     def _apply(self, step: Step) -> None:
         """Apply a step, and record whether it was skipped. A step that raises a violation counts as applied."""

@@ -19,13 +19,14 @@ from core.replica import Replica
 from core.types import RequestId
 from crdt.fact import Origin
 from sim.action import Action, action_name
+from sim.expected.known_addresses import KnownAddresses
 from sim.expected.lock import ExpectedLock
 from sim.expected.state import ExpectedState, Pending, User
 from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
 from sim.world.docker import DockerDaemons, PluginContainer
 from sim.world.host import Host
-from sim.world.names import address_of, netns_of
+from sim.world.names import netns_of
 from sim.world.world import World
 
 USERS_MAX = 80
@@ -40,6 +41,7 @@ class Simulation:
         self.scenario = scenario
         self.expected = ExpectedState.of(len(world.hosts))
         self.lock = ExpectedLock()
+        self.known_addresses = KnownAddresses(world.network)
         self.leftovers: OrderedSet[tuple[int, str]] = OrderedSet()
         """Containers that a much earlier agent left behind and that no host has a record of, by host."""
         self.moving: OrderedSet[str] = OrderedSet()
@@ -57,6 +59,8 @@ class Simulation:
         """Peers that operators have removed."""
         self.forgotten: OrderedSet[tuple[int, int]] = OrderedSet()
         """The hosts and targets of each `weave forget` that no `weave connect` has undone."""
+        self.retired: OrderedSet[int] = OrderedSet()
+        """Hosts that were switched off for good. `scenario.members` no longer has them."""
         self.reinstalled: OrderedSet[int] = OrderedSet()
         """Hosts that were reinstalled."""
         self.former_names: OrderedSet[str] = OrderedSet()
@@ -144,7 +148,7 @@ class Simulation:
 
     def is_in_agreement(self) -> bool:
         """Return whether there are several hosts, and all are running, hold the same facts, and have a ring."""
-        hosts = self.world.hosts
+        hosts = [host for host in self.world.hosts if host.index not in self.retired]
         roots = {host.replica.store.digest.root: None for host in hosts if host.replica is not None}
         return len(hosts) > 1 and len(roots) == 1 and all(map(self.has_agreed, hosts))
 
@@ -158,22 +162,38 @@ class Simulation:
 
     def can_call(self, host: Host) -> bool:
         """Return whether a host can connect on its own: at least one of its targets accepts its connections."""
-        network, index = self.world.network, host.index
-        return any(
-            network.nat(target) is None
-            and not network.is_permanently_blocked(index, target)
-            and not network.is_permanently_blocked(target, index)
-            for target in self.scenario.hosts[index].targets
+        targets = (target for target in self.scenario.hosts[host.index].targets if target not in self.retired)
+        network, hosts = self.world.network, self.world.hosts
+        return any(network.nat(target) is None and self.can_dial(host, hosts[target]) for target in targets)
+
+    def can_dial(self, host: Host, other: Host) -> bool:
+        """Return whether the topology lets a host connect to another's address."""
+        network, ends = self.world.network, (host.index, other.index)
+        return (
+            network.lans.reached(*ends) == other.index
+            and network.nat(other.index, host.index) is None
+            and not network.is_permanently_blocked(*ends)
+            and not network.is_permanently_blocked(other.index, host.index)
         )
 
-    def dials(self, host: Host, other: Host) -> bool:
-        """Return whether a host has another's address from its launch or from Kubernetes, and can dial it there."""
+    def can_find(self, host: Host, other: Host) -> bool:
+        """Return whether a host can dial another without a third: it was given the address, or must remember it."""
+        return self.can_dial(host, other) and (self._has_target(host, other) or self._remembers(host, other))
+
+    def _has_target(self, host: Host, other: Host) -> bool:
         specs = self.scenario.hosts
         is_listed = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
-        is_known = (is_listed and self._are_all_nodes_listed()) or address_of(other.index) in host.config.targets
-        network = self.world.network
-        is_reached = network.lans.reached(host.index, other.index) == other.index
-        return is_known and is_reached and network.nat(other.index, host.index) is None
+        address = self.world.network.addresses.own(other.index)
+        return (is_listed and self._are_all_nodes_listed()) or address in host.config.targets
+
+    def _remembers(self, host: Host, other: Host) -> bool:
+        """Return whether a host has met another at its present address, and has had no reason to forget that."""
+        may_be_removed = other.config.peer in self.called_dead or other.config.ephemeral_ms > 0
+        if may_be_removed or "delete-node" in self.done or "forget-target" in self.done:
+            return False
+        is_on_lan = self.world.network.lans.are_shared(host.index, other.index) and host.config.has_password
+        is_link = is_on_lan or not self.scenario.sparse
+        return is_link and host.config.discovery and self.known_addresses.is_current(host, other)
 
     def _are_all_nodes_listed(self) -> bool:
         server = self.api_server
@@ -204,9 +224,10 @@ class Simulation:
 
         An agent that has lost its state starts only while all other hosts are up. No agent starts on a read-only disk.
         """
-        if host.disk.is_read_only:
+        if host.disk.is_read_only or host.index in self.retired:
             return False
-        is_any_peer_down = any(other.replica is None for other in self.world.hosts if other is not host)
+        others = (other for other in self.world.hosts if other is not host and other.index not in self.retired)
+        is_any_peer_down = any(other.replica is None for other in others)
         return not (host.disk.has_forgotten and is_any_peer_down) or "amnesia" in self.scenario.allow
 
     def operate(self, host: Host, command: Command) -> bool:
@@ -239,6 +260,13 @@ class Simulation:
             return False
         users[name] = User(name, is_attached)
         return True
+
+    def release_users(self, host: Host) -> None:
+        """Expect nothing more of the addresses, names and services that a host has now."""
+        self.expected.names.forget(host.index)
+        self.expected.services.forget(host.index)
+        for name in tuple(self.expected.users[host.index]):
+            self.expected.release_all(host.index, name)
 
     def is_idle(self, host: Host, name: str, *, is_attached: bool) -> bool:
         """Return whether a user exists, has addresses and no pending request, and its agent is running."""

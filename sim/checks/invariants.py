@@ -259,9 +259,10 @@ class Checks:
     # Periodic checks.
 
     def probe(self) -> None:
-        """Check I30, which is cheaper than `snapshot`."""
+        """Check I27 and I30, which count seconds. This is cheaper than `snapshot`."""
         self._paths.look()
         self.connectivity.snapshot()
+        self._availability.snapshot()
 
     def snapshot(self) -> None:
         """Check the invariants that hold for the whole cluster at any time."""
@@ -275,7 +276,6 @@ class Checks:
         self._ephemeral.snapshot()
         self._policies.snapshot()
         self._revisions.snapshot()
-        self._availability.snapshot()
         self.requests.snapshot()
         self._lock.snapshot()
         self._lans.snapshot()

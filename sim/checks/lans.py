@@ -1,8 +1,8 @@
 """Checks the simulator's invariant I25: hosts that have met on a LAN reconnect after faults end, without a third host.
 
 It applies to two hosts that once had a working link over their shared subnet, and still have the disks that they had
-then. It does not apply after an operator has forgotten or removed a host, or in a large network, whose hosts keep only
-some links.
+then. It does not apply after an operator has forgotten, removed or renumbered a host, or in a large network, whose
+hosts keep only some links.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ class LanChecks:
             if _reports_link(near, one, other) and _reports_link(near, other, one):
                 self._met.add(pair)
             is_excused = simulation.called_dead or near.facts.has(ForgottenRecord) or far.facts.has(ForgottenRecord)
+            is_excused = is_excused or "renumber" in simulation.done
             if is_late and pair in self._met and not is_excused and not near.mesh.reachable(other.config.peer):
                 raise Violation(f"I25: {one.name} and {other.name} have met on their LAN, but do not reconnect")
 

@@ -203,7 +203,7 @@ class ReachabilityChecks:
         if not host.config.has_password or host.config.accepts_none or not host.kernel.tables().has_port:
             return
         for other in self._hosts:
-            address = self._simulation.world.tunnels.seen(other.index)
+            address = self._simulation.world.network.address_seen(other.index)
             is_trusted = host.config.trusted and other.config.trusted
             if other is not host and not is_trusted and host.kernel.locks().out(address) == CLEAR:
                 raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")

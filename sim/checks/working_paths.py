@@ -19,6 +19,10 @@ from sim.world.tunnels import TRANSPORTS
 
 SETTLED_US = 35_000_000
 """How long a path must have worked before anything is promised for it."""
+SLOW_US, ROUND_TRIP_MAX_US = 500_000, 2_000_000
+"""The round-trip times above which a line is slow, and above which nothing is promised."""
+SLOW_EXTRA_US = 25_000_000
+"""How much longer a slow line must have worked. Connecting, probing and gossip take about a dozen round trips."""
 HOSTS_MAX = 16
 """With more running hosts, tracking all pairs would take most of a run's time."""
 FIRST_DIALS_US = 20_000_000
@@ -37,6 +41,7 @@ class _Link(NamedTuple):
     state: object
     """What must stay the same for it to count as working throughout."""
     since_us: int
+    """Since when it counts as working. For a slow line, that is `SLOW_EXTRA_US` after it began to work."""
 
 
 class WorkingPaths:
@@ -79,9 +84,13 @@ class WorkingPaths:
                 pair = one.index, other.index
                 before = self._links.get(pair)
                 is_same = before is not None and before.state == state
-                link = before if before is not None and is_same else _Link(state, self._world.now_us)
+                link = before if before is not None and is_same else _Link(state, self._counts_from_us(one, other))
                 if self._may_connect(one, other, link):
                     yield pair, link
+
+    def _counts_from_us(self, one: Host, other: Host) -> int:
+        is_slow = self._world.network.round_trip_us(one.index, other.index) > SLOW_US
+        return self._world.now_us + SLOW_EXTRA_US * is_slow
 
     def _is_working(self, host: Host) -> bool:
         simulation, now_us = self._simulation, self._world.now_us
@@ -111,28 +120,38 @@ class WorkingPaths:
             return None
         if _has_dead_connection(one, other) or _has_dead_connection(other, one):
             return None
+        round_trip_us = network.round_trip_us(one.index, other.index)
+        if round_trip_us > ROUND_TRIP_MAX_US:
+            return None
         sleeves = [simulation.applied_us.get((actions.KillSleeve, host.index)) for host in (one, other)]
-        return one.life, other.life, transports, sleeves
+        return one.life, other.life, transports, sleeves, round_trip_us > SLOW_US
 
     def _may_connect(self, one: Host, other: Host, link: _Link) -> bool:
         """Return whether two hosts are connected, or one knows where to dial the other without a long backoff."""
         disks, hosts = (one.disk.lifetime, other.disk.lifetime), self._world.hosts
-        if are_connected(one, other):
+        if (made_us := _connected_since_us(one, other)) is not None:
             self._met.add(disks)
+            self._simulation.known_addresses.connected(one, other, self._world.now_us - max(made_us, link.since_us))
             return True
         if sum(host.life > 0 for host in hosts) > RECONNECT_PEERS_MAX + 1:
             return False
-        diallers = [near for near, far in ((one, other), (other, one)) if self._simulation.dials(near, far)]
+        diallers = [near for near, far in ((one, other), (other, one)) if self._simulation.can_find(near, far)]
         if disks not in self._met:
             return any(link.since_us - host.started_us <= FIRST_DIALS_US for host in diallers)
-        are_on_one_lan = self._world.network.lans.are_shared(one.index, other.index)
-        return bool(diallers) or (are_on_one_lan and one.config.has_password and other.config.has_password)
+        return bool(diallers)
 
 
 def are_connected(one: Host, other: Host) -> bool:
     """Return whether two hosts have a TCP connection that is open at both ends."""
-    far_ends = (connection.beyond(end) for connection, end in one.links.values())
-    return any(end.host == other.index and end.is_open for end in far_ends)
+    return _connected_since_us(one, other) is not None
+
+
+def _connected_since_us(one: Host, other: Host) -> int | None:
+    for connection, end in one.links.values():
+        far_end = connection.beyond(end)
+        if far_end.host == other.index and far_end.is_open:
+            return connection.made_us
+    return None
 
 
 def _has_dead_connection(host: Host, other: Host) -> bool:

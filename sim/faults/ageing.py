@@ -58,10 +58,7 @@ class ReplaceMachine(HostAction):
         if not (is_new if self.number else _is_purged(simulation, host)):
             return False
         simulation.world.crash(host, power=True)
-        simulation.expected.names.forget(host.index)
-        simulation.expected.services.forget(host.index)
-        for name in tuple(simulation.expected.users[host.index]):
-            simulation.expected.release_all(host.index, name)
+        simulation.release_users(host)
         if is_new:
             simulation.former_names.add(host.config.peer)
             host.config, host.disk = replace(host.config, peer=peer), Disk(peer)

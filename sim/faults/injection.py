@@ -13,9 +13,11 @@ Source: swarm testing (Groce et al., 2012); TigerBeetle's VOPR.
 from __future__ import annotations
 
 import random
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
+from sim.action import Action
 from sim.faults import (
     ageing,
     clusters,
@@ -34,9 +36,10 @@ from sim.faults import (
     reinstalls,
     removals,
     restores,
+    turnover,
 )
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
-from sim.generate import SWARM, base_profile, features_of, random_phase_ms, start_span
+from sim.generate import ENDINGS_MS, SWARM, base_profile, features_of, random_phase_ms, start_span
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -92,6 +95,8 @@ FEATURE_GENERATORS: dict[str, tuple[Generator, int]] = {
     "passwords": (passwords.rotation, 6),
 }
 """The generators of the features of `swarm`, and about how often each runs."""
+ENDING_GENERATORS: dict[str, Generator] = {"outage": outages.outage, "turnover": turnover.turnover}
+"""The generators of `ENDINGS_MS`."""
 LOSSY = 0.3
 """Probability that a run has packet loss on all paths throughout."""
 
@@ -243,7 +248,17 @@ def _mix_of(simulation: Simulation, seed: str, profile: str) -> Mix:
 def _schedule_features(context: GeneratorContext, features: tuple[str, ...], first_ms: int) -> None:
     end_ms = random_phase_ms(context.simulation.scenario, features)
     span_ms = end_ms - first_ms
-    if "outage" in features:
-        context.schedule.plan(end_ms, partial(outages.outage, context))
+    if endings := [name for name in ENDINGS_MS if name in features]:
+        context.schedule.plan(end_ms, partial(_begin_ending, context, endings))
     for generator, count in (FEATURE_GENERATORS[name] for name in features if name in FEATURE_GENERATORS):
         context.schedule.every(first_ms, (0, 2 * span_ms // count), context.entropy, partial(generator, context))
+
+
+def _begin_ending(context: GeneratorContext, endings: list[str]) -> Iterator[Action]:
+    """Cancel all choices, and run the first of these endings until it is time for the next."""
+    name, *following = endings
+    context.schedule.clear()
+    if following:
+        begin_ms = context.simulation.world.now_us // 1000 + ENDINGS_MS[name]
+        context.schedule.plan(begin_ms, partial(_begin_ending, context, following))
+    yield from ENDING_GENERATORS[name](context)

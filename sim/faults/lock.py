@@ -21,7 +21,7 @@ from sim.faults.generator import GeneratorContext
 from sim.faults.links import Heal, Split
 from sim.faults.machines import CutPower, Start
 from sim.simulation import Simulation
-from sim.world.names import address_of, key_of
+from sim.world.names import key_of
 
 COMMANDS_MS = (1_000, 20_000)
 JOINS_MS = (2_000, 30_000)
@@ -150,7 +150,7 @@ class Join(HostAction):
         simulation.world.crash(host, power=False)
         host.config = replace(
             host.config,
-            targets=(address_of(self.target),),
+            targets=(simulation.world.network.addresses.own(self.target),),
             credentials=replace(host.config.credentials, invitation=name),
             issuer="" if issued is None else issued.issuer_key,
         )

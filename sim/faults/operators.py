@@ -15,7 +15,6 @@ from sim.faults.removals import remove_dead
 from sim.generate import Settings, settings
 from sim.simulation import Simulation
 from sim.world.host import Host
-from sim.world.names import address_of
 
 RELAUNCHES_MS = (3_000, 60_000)
 """Interval between relaunches, in the profile that focuses on them."""
@@ -87,7 +86,7 @@ class ConnectTo(HostAction):
         if self.target == self.host or host.replica is None:
             return False
         simulation.forgotten.discard((self.host, self.target))
-        return simulation.operate(host, Connect((address_of(self.target),), False))
+        return simulation.operate(host, Connect((simulation.world.network.addresses.own(self.target),), False))
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"connect {names[self.target]}"
@@ -106,7 +105,7 @@ class ForgetTarget(HostAction):
         host = simulation.world.hosts[self.host]
         if host.replica is not None:
             simulation.forgotten.add((self.host, self.target))
-        return simulation.operate(host, Forget((address_of(self.target),)))
+        return simulation.operate(host, Forget((simulation.world.network.addresses.own(self.target),)))
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"forget {names[self.target]}"
@@ -126,10 +125,7 @@ class ResetHost(HostAction):
         if host.replica is None or not (is_safe or "amnesia" in simulation.scenario.allow):
             return False
         # Containers keep running, without their interfaces and DNS names.
-        simulation.expected.names.forget(host.index)
-        simulation.expected.services.forget(host.index)
-        for name in tuple(simulation.expected.users[host.index]):
-            simulation.expected.release_all(host.index, name)
+        simulation.release_users(host)
         simulation.command(host, "", "reset", Leave())
         return True
 
@@ -250,5 +246,5 @@ def hidden(_context: GeneratorContext, host: Host) -> Iterator[Action]:
 def end_faults(simulation: Simulation) -> None:
     """Undo each `weave forget` of a launch target. Any other command would do the agents' work for them."""
     for index, target in tuple(simulation.forgotten):
-        if address_of(target) in simulation.world.hosts[index].config.targets:
+        if simulation.world.network.addresses.own(target) in simulation.world.hosts[index].config.targets:
             ConnectTo(HostIndex(index), HostIndex(target)).apply(simulation)

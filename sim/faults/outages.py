@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from itertools import permutations
+from itertools import combinations, permutations
 
 from core.kernel.objects import FASTDP
 from core.replica import Replica
@@ -18,7 +18,7 @@ from sim.action import Action, HostIndex
 from sim.faults import containers, docker_plugin
 from sim.faults.firewalls import Block
 from sim.faults.generator import GeneratorContext
-from sim.faults.links import Cut, Heal, Split
+from sim.faults.links import Cut, Delay, Heal, Reset, Split
 from sim.faults.machines import Start
 from sim.faults.subnets import AllocateInSubnet
 from sim.world.host import Host
@@ -27,16 +27,17 @@ CUT_MS = (3_000, 5_000)
 """Time for the hosts to reconnect, and for their containers to start."""
 NOTICED_MS = (41_000, 42_000)
 """A silent connection is closed after at most 40 s."""
-ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY = 0.3, 0.3
+ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY, SLOW_PROBABILITY = 0.3, 0.4, 0.2
+SLOW_US = (450_000, 1_000_000)
+"""The latency of a slow line in each direction, up to the round trip of 2 s that the manual allows."""
 RESTARTS_MAX = 3
 SUBNET_BITS = 4
 """The size of the subnet in which a host needs a peer's address."""
 
 
 def outage(context: GeneratorContext) -> Iterator[Action]:
-    """Cancel all further choices, repair the paths, start the hosts that must converge, and schedule the partition."""
+    """Repair the paths, start the hosts that must converge, and schedule the partition."""
     simulation = context.simulation
-    context.schedule.clear()
     context.later(CUT_MS, partial(_partition, context))
     yield Heal()
     yield from map(Start, simulation.scenario.members())
@@ -46,15 +47,15 @@ def outage(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _partition(context: GeneratorContext) -> Iterator[Action]:
-    """Cut one host off, if possible without separating the others. At times, VXLAN fails among those too."""
-    network, entropy, up = context.simulation.world.network, context.entropy, context.simulation.up()
+    """Cut one host off, if possible without separating the others. At times, their links are impaired too."""
+    entropy, up = context.entropy, context.simulation.up()
     if len(up) < 2:
         return
     leaves = [
         host
         for host in up
         if any(
-            context.simulation.dials(one, other) and not network.is_permanently_blocked(one.index, other.index)
+            context.simulation.can_find(one, other)
             for one, other in permutations((other for other in up if other is not host), 2)
         )
     ]
@@ -67,6 +68,10 @@ def _partition(context: GeneratorContext) -> Iterator[Action]:
         yield Split((HostIndex(victim.index),))
     if entropy.random() < NO_VXLAN_PROBABILITY:
         yield from (Block(one, other, FASTDP) for one, other in permutations(others, 2))
+    elif entropy.random() < SLOW_PROBABILITY:
+        latency_us = entropy.randint(*SLOW_US)
+        yield from (Delay(one, other, latency_us, 0, 0) for one, other in permutations(others, 2))
+        yield from (Reset(one, other) for one, other in combinations(others, 2))
 
 
 def _requests(context: GeneratorContext, victim: Host) -> Iterator[Action]:

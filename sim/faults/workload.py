@@ -59,10 +59,12 @@ class Workload:
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str = "all") -> None:
         features, is_swarm = features_of(seed, profile), profile == SWARM
         duration_ms = random_phase_ms(simulation.scenario, features)
+        # An ending has requests of its own, and its cost grows with the number of containers.
+        thinning = 2 if duration_ms < simulation.scenario.until_ms else 1
 
         def every(span_ms: tuple[int, int], context: GeneratorContext, generator: Generator, count: int) -> None:
-            """Schedule a generator. In `swarm`, it runs about `count` times in any run, to bound the cost."""
-            span_ms = (span_ms[0], 2 * duration_ms // count) if is_swarm else span_ms
+            """Schedule a generator. In `swarm`, it runs at most about `count` times, to bound the cost."""
+            span_ms = (span_ms[0], 2 * thinning * duration_ms // count) if is_swarm else span_ms
             schedule.every(0, span_ms, context.entropy, partial(generator, context))
 
         def context_of(name: str) -> GeneratorContext:
@@ -72,7 +74,8 @@ class Workload:
         if "networks" in features:
             pause_ms = NETWORKS_MS if duration_ms < LONG_RUN_MS else SLOW_PLUGIN_MS
             every(pause_ms, context_of("named"), docker_plugin.network_changes, 3)
-            every(pause_ms, context_of("joined"), network_services.changes, 6)
+            if not is_swarm or "services" in features:
+                every(pause_ms, context_of("joined"), network_services.changes, 6)
             placing = context_of("projects")
             if placing.entropy.random() < WITH_PROJECT:
                 every(SLOW_PLUGIN_MS, placing, projects.deployments, 3)

@@ -7,7 +7,7 @@ another site has. Only hosts on a LAN report their underlay addresses to their a
 from __future__ import annotations
 
 from core.events import UnderlayChanged
-from sim.world.names import address_of
+from sim.world.addresses import Addresses
 
 PREFIX = 16
 """The prefix length of the range, which contains the addresses of all hosts."""
@@ -18,7 +18,8 @@ MTU = 8_876
 class Lans:
     """The LANs of a world."""
 
-    def __init__(self) -> None:
+    def __init__(self, addresses: Addresses) -> None:
+        self._addresses = addresses
         self._lan_of: dict[int, str] = {}
         self._impostors: dict[tuple[str, int], int] = {}
         """By LAN and remote host: the host that has the remote host's address on that LAN."""
@@ -38,4 +39,5 @@ class Lans:
 
     def underlay(self, host: int) -> UnderlayChanged | None:
         """Return the event with which an agent learns its addresses; None if the host is on no LAN."""
-        return UnderlayChanged((f"{address_of(host)}/{PREFIX}",), 0, (MTU,)) if host in self._lan_of else None
+        cidr = f"{self._addresses.own(host)}/{PREFIX}"
+        return UnderlayChanged((cidr,), 0, (MTU,)) if host in self._lan_of else None

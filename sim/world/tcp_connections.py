@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from core.ordered_set import OrderedSet
 from core.protocol.messages import Message
 from core.types import LinkId
+from sim.world.addresses import Addresses
 from sim.world.lans import Lans
 from sim.world.latency_and_loss import STALL_US, Link, Path, message_size, random_path
 
@@ -35,6 +36,8 @@ class Mark(Enum):
 
     OPEN = "open"
     """The final ACK of the handshake."""
+    HANDSHAKE = "handshake"
+    """A message of the agents' handshake."""
     END = "end"
     GARBLED = "garbled"
     """A corrupted message."""
@@ -117,6 +120,9 @@ class Machines(Protocol):
     def opened(self, connection: Connection, end: End) -> bool:
         """An inbound connection has arrived. Return whether it is accepted."""
 
+    def handshake_received(self, end: End) -> None:
+        """A message of the agents' handshake has arrived."""
+
     def received(self, end: End, message: Message) -> None:
         """A message has arrived."""
 
@@ -153,7 +159,8 @@ class Network:
         self._blocks: OrderedSet[tuple[int, int, str]] = OrderedSet()
         self._permanent_blocks: OrderedSet[tuple[int, int, str]] = OrderedSet()
         self._nats: dict[int, Nat] = {}
-        self.lans = Lans()
+        self.addresses = Addresses()
+        self.lans = Lans(self.addresses)
         self._connections: dict[tuple[int, LinkId], Connection] = {}
         self.draw_path: Callable[[random.Random], Path] = random_path
         """Draws the properties of a path when it is first used."""
@@ -216,6 +223,14 @@ class Network:
     def nat(self, host: int, towards: int | None = None) -> Nat | None:
         """Return the NAT in front of a host, or None if it accepts inbound connections, from all or from `towards`."""
         return None if towards is not None and self.lans.are_shared(host, towards) else self._nats.get(host)
+
+    def address_seen(self, host: int, by: int | None = None) -> str:
+        """Return a host's address after NAT, as one host sees it, or as those outside its LAN do."""
+        return self.addresses.own(host) if self.nat(host, by) is None else self.addresses.public(host)
+
+    def round_trip_us(self, one: int, other: int) -> int:
+        """Return the round-trip time between two hosts, without jitter."""
+        return self._link(one, other).path.latency_us + self._link(other, one).path.latency_us
 
     def delay_us(self, source: int, target: int) -> int:
         """Draw the delay of the next message on a connection."""
@@ -377,6 +392,8 @@ class Network:
             self._refuse(connection, receiver)
         elif item is Mark.END:
             self._end(connection, receiver, "EOF")
+        elif item is Mark.HANDSHAKE:
+            self._machines.handshake_received(receiver)
         elif item is Mark.GARBLED:
             receiver.is_deaf = True
             self._machines.garbled(receiver)

@@ -1,9 +1,12 @@
-"""A model of the TCP handshake between simulated hosts, which decides whether a dial succeeds.
+"""A model of how simulated hosts connect: the TCP handshake, and then the agents' own (`adapters/agent/mesh`).
 
 The dialler sends up to three SYNs within five seconds, and each packet may be lost, duplicated or delayed. A
-powered-off machine or a host behind a NAT does not respond, and a machine without an agent refuses. The dialler's end
-opens first. The other end opens when the ACK arrives, unless its agent has restarted since. Hosts without a common
-password reject each other. Retrying with a second password takes no simulated time.
+powered-off machine or a host behind a NAT does not respond, and a machine without an agent refuses. The other end opens
+when the ACK arrives, unless its agent has restarted since.
+
+The agents then need one more round trip, or two with a password, in which any fault may hit the connection. The
+acceptor finishes first. Hosts without a common password reject each other at once, and retrying with a second password
+takes no simulated time.
 """
 
 from __future__ import annotations
@@ -11,17 +14,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from core.events import DialFailed, Event, LinkUp
+from core.events import DialFailed, DialProgressed, DialStage, Event, LinkUp
 from core.health.problems import Problem
 from core.mesh.connections.passwords import Keys, acceptor_key, attempts
 from core.protocol.credentials import Credentials
 from core.types import HostPort, LinkId
 from sim.world.host import Host
-from sim.world.names import address_of, nat_address_of
-from sim.world.tcp_connections import Connection, End, Network
+from sim.world.tcp_connections import Connection, End, Mark, Network
 
 DIAL_TIMEOUT_US = 5_000_000
-"""The agent's timeout for a dial."""
+"""The agent's timeout for the TCP handshake."""
+HANDSHAKE_TIMEOUT_US = 10_000_000
+"""The agent's timeout for its own handshake."""
 SYN_TIMES_US = (0, 1_000_000, 3_000_000)
 """When Linux sends and retransmits the SYN."""
 NO_ROUTE_US = 100_000
@@ -39,8 +43,27 @@ class Call:
     """The target as the dialler specified it."""
     syn_count: int = 0
     """Number of SYNs that were sent."""
+    connection: Connection | None = None
+    """Set once the SYN-ACK has arrived."""
     is_finished: bool = False
     """Whether it has succeeded or failed."""
+
+
+@dataclass(slots=True)
+class _Handshake:
+    """One end of the agents' handshake."""
+
+    connection: Connection
+    end: End
+    call: Call | None
+    """None at the acceptor."""
+    awaited: int
+    """The number of messages that this end has yet to receive."""
+
+    @property
+    def is_guess(self) -> bool:
+        """Whether this end has let the other one test a password."""
+        return self.connection.key is not None and self.awaited == 1
 
 
 class TcpHandshakes:
@@ -56,40 +79,71 @@ class TcpHandshakes:
     ) -> None:
         """`apply` delivers an event to an agent."""
         self._network = network
-        self._by_address = {address_of(host.index): host for host in hosts}
         self._in_progress: dict[tuple[int, str], Call] = {}
+        self._handshakes: dict[tuple[int, LinkId], _Handshake] = {}
         self._hosts = hosts
         self._schedule = schedule
         self._apply = apply
 
     def dial(self, host: Host, target: str) -> None:
         """Start a dial, cancelling any earlier one to the same target. The agent is notified of the result."""
-        before = self._in_progress.pop((host.index, target), None)
+        before = self._in_progress.get((host.index, target))
         if before is not None:
-            before.is_finished = True
+            self._end(before)
+            if before.connection is not None:
+                self._abort(before.connection, before.connection.ends[0])
         name, _, port = target.partition(":")
-        other = self._by_address.get(name)
-        other = other and self._hosts[self._network.lans.reached(host.index, other.index)]
+        index = self._network.addresses.host_at(name)
+        other = None if index is None else self._hosts[self._network.lans.reached(host.index, index)]
         if other is None or other.config.port != (int(port) if port else host.config.port):
             attempt = self._in_progress[host.index, target] = Call(host, host.life, host, target)
             self._schedule(NO_ROUTE_US, lambda: self._fail(attempt, "no route to host", Problem.HOST_UNREACHABLE))
             return
         attempt = self._in_progress[host.index, target] = Call(host, host.life, other, target)
         self._send_syn(attempt)
-        self._schedule(DIAL_TIMEOUT_US, lambda: self._fail(attempt, "connection timed out", Problem.CONNECT_TIMEOUT))
+        self._schedule(DIAL_TIMEOUT_US, lambda: self._give_up(attempt))
 
     def opened(self, connection: Connection, end: End) -> bool:
-        """Notify an agent of an inbound connection. Return False if it has restarted or stopped since the SYN."""
+        """Accept a connection. Return False if the agent has restarted or stopped since the SYN."""
         host = self._hosts[end.host]
         if host.replica is None or host.life != end.life:
             return False
-        near = connection.ends[0]
-        host.links[end.link] = (connection, end)
-        self._apply(host, _link_up(host, end, connection, self._source_address(near, end), None))
+        self._begin(connection, end, None)
+        # The dialler's first message follows its ACK.
+        self.received(end)
         return True
 
+    def received(self, end: End) -> None:
+        """Handle a message of the agents' handshake."""
+        host, handshake = self._hosts[end.host], self._handshakes.get((end.host, end.link))
+        if handshake is None:
+            return
+        if host.is_paused:
+            host.backlog.append(lambda: self.received(end))
+            return
+        handshake.awaited -= 1
+        if handshake.awaited or handshake.call is None:
+            self._network.send(handshake.connection, end, Mark.HANDSHAKE)
+        if not handshake.awaited:
+            self._finish(host, handshake)
+
+    def went_down(self, end: End, reason: str) -> None:
+        """Handle the loss of a connection that its agent does not know yet."""
+        handshake = self._handshakes.pop((end.host, end.link), None)
+        if handshake is not None and handshake.call is not None:
+            # An acceptor rejects a wrong password by closing the connection.
+            code = Problem.WRONG_PASSWORD if handshake.is_guess else Problem.CONNECTION_CLOSED
+            self._fail(handshake.call, f"{reason} in the handshake", code, is_guess=handshake.is_guess)
+
+    def crashed(self, host: Host, *, power: bool) -> None:
+        """Close the connections whose handshake an agent has not finished."""
+        for handshake in [item for item in self._handshakes.values() if item.end.host == host.index]:
+            self._abort(handshake.connection, handshake.end, silent=power)
+
+    # The TCP handshake.
+
     def _send_syn(self, attempt: Call) -> None:
-        if attempt.is_finished or attempt.host.life != attempt.life:
+        if not _awaits_syn_ack(attempt):
             return
         for delay_us in self._network.datagrams_us(attempt.host.index, attempt.other.index):
             self._schedule(delay_us, lambda: self._receive_syn(attempt))
@@ -102,10 +156,11 @@ class TcpHandshakes:
     def _receive_syn(self, attempt: Call) -> None:
         other = attempt.other
         if (
-            attempt.is_finished
+            not _awaits_syn_ack(attempt)
             or other.is_powered_off
             or other.clock.is_stopped
             or self._network.nat(other.index, attempt.host.index) is not None
+            or self._network.addresses.host_at(attempt.target.partition(":")[0]) is None
         ):
             return
         life = other.life
@@ -114,30 +169,81 @@ class TcpHandshakes:
             if is_there:
                 self._schedule(delay_us, lambda: self._establish(attempt, life))
             else:
-                self._schedule(delay_us, lambda: self._fail(attempt, "connection refused", Problem.CONNECTION_REFUSED))
+                self._schedule(delay_us, lambda: self._give_up(attempt, is_refused=True))
+
+    def _give_up(self, attempt: Call, *, is_refused: bool = False) -> None:
+        if _awaits_syn_ack(attempt) and is_refused:
+            self._fail(attempt, "connection refused", Problem.CONNECTION_REFUSED)
+        elif _awaits_syn_ack(attempt):
+            self._fail(attempt, "connection timed out", Problem.CONNECT_TIMEOUT)
 
     def _establish(self, attempt: Call, other_life: int) -> None:
         host, other = attempt.host, attempt.other
-        if attempt.is_finished or host.life != attempt.life:
+        if not _awaits_syn_ack(attempt):
             return
         common = _common_keys(host.keys, other.keys)
         if not common:
-            self._fail(attempt, "its password is another one", Problem.WRONG_PASSWORD)
+            self._fail(attempt, "its password is another one", Problem.WRONG_PASSWORD, is_guess=True)
             return
-        self._end(attempt)
         near, far = _new_end(host, host.life), _new_end(other, other_life)
-        connection = self._network.connect(near, far)
-        host.links[near.link] = (connection, near)
-        remote = HostPort(attempt.target.partition(":")[0], other.config.port)
+        attempt.connection = connection = self._network.connect(near, far)
         connection.key = common[0]
         if connection.key is not None and host.config.credentials.host_key and other.config.credentials.host_key:
             host.proved[near.link], other.proved[far.link] = other.config.credentials, host.config.credentials
-        self._apply(host, _link_up(host, near, connection, remote, attempt.target))
+        self._begin(connection, near, attempt)
+        self._apply(host, DialProgressed(attempt.target, DialStage.HANDSHAKE))
 
-    def _fail(self, attempt: Call, reason: str, code: Problem) -> None:
+    # The agents' handshake.
+
+    def _begin(self, connection: Connection, end: End, call: Call | None) -> None:
+        round_trips = 1 if connection.key is None else 2
+        self._handshakes[end.host, end.link] = _Handshake(connection, end, call, round_trips)
+        self._schedule(HANDSHAKE_TIMEOUT_US, lambda: self._time_out(end))
+
+    def _time_out(self, end: End) -> None:
+        host, handshake = self._hosts[end.host], self._handshakes.get((end.host, end.link))
+        if handshake is None:
+            return
+        if host.is_paused:
+            host.backlog.append(lambda: self._time_out(end))
+            return
+        self._abort(handshake.connection, end)
+        if handshake.call is not None:
+            reason = "timed out in the handshake"
+            self._fail(handshake.call, reason, Problem.HANDSHAKE_TIMEOUT, is_guess=handshake.is_guess)
+
+    def _abort(self, connection: Connection, end: End, *, silent: bool = False) -> None:
+        self._handshakes.pop((end.host, end.link), None)
+        self._network.close(connection, end, silent=silent)
+
+    def _finish(self, host: Host, handshake: _Handshake) -> None:
+        connection, end, call = handshake.connection, handshake.end, handshake.call
+        del self._handshakes[end.host, end.link]
+        host.links[end.link] = (connection, end)
+        if call is None:
+            remote, target = self._source_address(connection.ends[0], end), None
+        else:
+            self._end(call)
+            remote, target = HostPort(call.target.partition(":")[0], call.other.config.port), call.target
+        event = LinkUp(
+            end.link,
+            outbound=call is not None,
+            remote=remote,
+            target=target,
+            session=connection.session,
+            is_sealed=connection.key is not None,
+            local=self._network.addresses.own(host.index),
+            by_old_password=connection.key != host.keys[0],
+            credentials=host.proved.get(end.link, Credentials()),
+        )
+        self._apply(host, event)
+
+    # Helpers.
+
+    def _fail(self, attempt: Call, reason: str, code: Problem, *, is_guess: bool = False) -> None:
         if not attempt.is_finished and attempt.host.life == attempt.life:
             self._end(attempt)
-            self._apply(attempt.host, DialFailed(attempt.target, reason, code))
+            self._apply(attempt.host, DialFailed(attempt.target, reason, code, is_guess))
 
     def _end(self, attempt: Call) -> None:
         attempt.is_finished = True
@@ -147,9 +253,12 @@ class TcpHandshakes:
 
     def _source_address(self, near: End, far: End) -> HostPort:
         """Return the source address of a connection, as the acceptor sees it."""
-        is_behind_nat = self._network.nat(near.host, far.host) is not None
-        address = nat_address_of(near.host) if is_behind_nat else address_of(near.host)
-        return HostPort(address, FIRST_EPHEMERAL_PORT + near.link % FIRST_EPHEMERAL_PORT)
+        port = FIRST_EPHEMERAL_PORT + near.link % FIRST_EPHEMERAL_PORT
+        return HostPort(self._network.address_seen(near.host, far.host), port)
+
+
+def _awaits_syn_ack(attempt: Call) -> bool:
+    return not attempt.is_finished and attempt.connection is None and attempt.host.life == attempt.life
 
 
 def _common_keys(dialler: Keys, acceptor: Keys) -> Keys:
@@ -159,12 +268,6 @@ def _common_keys(dialler: Keys, acceptor: Keys) -> Keys:
         for tried in attempts(dialler, peer_has_two=len(acceptor) > 1)
         if tried.key == acceptor_key(acceptor, has_password=tried.key is not None, wants_new=tried.wants_new)
     )
-
-
-def _link_up(host: Host, end: End, connection: Connection, remote: HostPort, target: str | None) -> LinkUp:
-    is_encrypted, local, is_old = connection.key is not None, address_of(host.index), connection.key != host.keys[0]
-    proved = host.proved.get(end.link, Credentials())
-    return LinkUp(end.link, target is not None, remote, target, connection.session, is_encrypted, local, is_old, proved)
 
 
 def _new_end(host: Host, life: int) -> End:

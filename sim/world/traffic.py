@@ -17,7 +17,6 @@ from core.ordered_set import OrderedSet
 from core.types import Address, cidr_of
 from sim.world.host import Host
 from sim.world.kernel import FakeKernel
-from sim.world.names import address_of
 from sim.world.packet_filter import Packet
 from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
 from sim.world.tcp_connections import Network
@@ -44,7 +43,6 @@ class Traffic:
         self._clock = clock
         self._tunnels = tunnels
         self._network = network
-        self._by_address = {address_of(host.index): host.index for host in hosts}
 
     def plugs(self, host: Host) -> tuple[Plug, ...]:
         """Return the container interfaces of a host that are up."""
@@ -97,10 +95,10 @@ class Traffic:
         return trace
 
     def _wires(self, source: int, address: str) -> tuple[int, str] | None:
-        target = self._by_address.get(address)
+        target = self._network.addresses.host_at(address)
         if target is None or not self._tunnels.carries_vxlan(source, target):
             return None
-        return target, self._tunnels.seen(source, target)
+        return target, self._network.address_seen(source, target)
 
 
 def answers_to(host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from core.events import Event, PathDown, PathUp
 from core.kernel.objects import FASTDP, SLEEVE, STREAM, Tunnel
 from sim.world.host import Host
-from sim.world.names import address_of, nat_address_of
 from sim.world.tcp_connections import Network
 
 FRAME_OVERHEAD = 14 + 50
@@ -92,7 +91,6 @@ class Tunnels:
         self._stalls: dict[int, int] = {}
         """The sequence number of the stall, for each host whose sleeve process is stalled."""
         self._stall_count = 0
-        self._by_address = {of(host.index): host for host in hosts for of in (address_of, nat_address_of)}
 
     # Forwarding queries.
 
@@ -101,12 +99,9 @@ class Tunnels:
         network = self._network
         if network.nat(target, source) is not None or not network.carries(source, target, FASTDP):
             return False
-        form = self._hosts[source].kernel.locks().out(address_of(target))
-        return form is not None and self._hosts[target].kernel.locks().lets_in(self.seen(source, target), form)
-
-    def seen(self, host: int, by: int | None = None) -> str:
-        """Return a host's address after NAT, as one host sees it, or as those outside its LAN do."""
-        return address_of(host) if self._network.nat(host, by) is None else nat_address_of(host)
+        form = self._hosts[source].kernel.locks().out(network.addresses.own(target))
+        seen = network.address_seen(source, target)
+        return form is not None and self._hosts[target].kernel.locks().lets_in(seen, form)
 
     def sleeve(self, source: int, number: int) -> tuple[int, int] | None:
         """Return the host that receives sleeve frames for a short ID, and the sender's short ID there."""
@@ -129,7 +124,7 @@ class Tunnels:
         held = [{tunnel.session: tunnel for tunnel in host.kernel.tunnels()} for host in self._hosts]
         for host in self._hosts:
             for tunnel in host.kernel.tunnels():
-                target = self._by_address[tunnel.address].index
+                target = self._network.addresses.last_host_at(tunnel.address)
                 far = held[target].get(tunnel.session)
                 if far is not None:
                     host.kernel.answered.add(tunnel.session)
@@ -272,12 +267,12 @@ class Tunnels:
         return is_established and self._network.carries(source, target, STREAM)
 
     def _far_end(self, near: Tunnel) -> tuple[int, Tunnel | None]:
-        host = self._by_address[near.address]
+        host = self._hosts[self._network.addresses.last_host_at(near.address)]
         return host.index, next((item for item in host.kernel.tunnels() if item.session == near.session), None)
 
     def _source_address(self, near: Tunnel, transport: str) -> str:
         """Return the source address of a neighbour's frames, after NAT."""
         target, _ = self._far_end(near)
-        if near.address == address_of(target):
-            return f"{address_of(target)}:{near.port + (transport == FASTDP)}"
-        return f"{nat_address_of(target)}:{FIRST_PORT + self._moves.get(target, 0)}"
+        if near.address == self._network.addresses.own(target):
+            return f"{near.address}:{near.port + (transport == FASTDP)}"
+        return f"{self._network.addresses.public(target)}:{FIRST_PORT + self._moves.get(target, 0)}"

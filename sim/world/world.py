@@ -141,6 +141,7 @@ class World:
         self._is_applying = False
         for host in self.hosts:
             host.kernel.fail = self._missing_namespace(host)
+            self.network.addresses.add(host.index)
 
     @property
     def marks(self) -> dict[str, int]:
@@ -208,6 +209,7 @@ class World:
         links, host.links = host.links, {}
         for connection, end in links.values():
             self.network.close(connection, end, silent=power)
+        self._dials.crashed(host, power=power)
         if power:
             host.is_powered_off = True
             host.kernel = FakeKernel(fail=self._missing_namespace(host))
@@ -301,6 +303,10 @@ class World:
         """Deliver an inbound connection, and return whether the agent accepts it."""
         return self._dials.opened(connection, end)
 
+    def handshake_received(self, end: End) -> None:
+        """Continue the handshake of a connection that its agent does not know yet."""
+        self._dials.received(end)
+
     def received(self, end: End, message: Message) -> None:
         """Deliver a message."""
         host = self.hosts[end.host]
@@ -325,6 +331,8 @@ class World:
         elif host.links.pop(end.link, None) is not None:
             code = Problem.CONNECTION_CLOSED if reason == "EOF" else Problem.UNKNOWN
             self.apply(host, LinkDown(end.link, reason, code))
+        else:
+            self._dials.went_down(end, reason)
 
     def is_powered_off(self, host: int) -> bool:
         """Return whether a machine is powered off."""

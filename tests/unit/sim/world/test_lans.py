@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from sim.world.addresses import Addresses
 from sim.world.lans import Lans
 
 
 def test_hosts_without_a_lan_share_none_and_report_no_addresses() -> None:
-    lans = Lans()
+    lans = Lans(Addresses())
     for host, lan in enumerate(("home", "home", "office")):
         lans.join(host, lan)
     assert [lans.are_shared(*pair) for pair in ((0, 1), (0, 2), (0, 3), (3, 4))] == [True, False, False, False]
@@ -14,7 +15,7 @@ def test_hosts_without_a_lan_share_none_and_report_no_addresses() -> None:
 
 
 def test_host_with_a_remote_hosts_address_receives_its_packets_only_from_the_same_lan() -> None:
-    lans = Lans()
+    lans = Lans(Addresses())
     for host, lan in enumerate(("home", "home", "office")):
         lans.join(host, lan)
     lans.join(3, "office", also_at=(0,))

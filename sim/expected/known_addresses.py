@@ -1,0 +1,29 @@
+"""Tracks the addresses at which hosts must remember each other, because they have been connected there."""
+
+from __future__ import annotations
+
+from sim.world.host import Host
+from sim.world.tcp_connections import Network
+
+MET_US = 10_000_000
+"""After this long, a connection is a link, and is in the journals of both hosts."""
+
+
+class KnownAddresses:
+    """By the journals of two hosts, the address at which the first has last seen the second."""
+
+    def __init__(self, network: Network) -> None:
+        self._network = network
+        self._addresses: dict[tuple[object, object], str] = {}
+
+    def connected(self, one: Host, other: Host, for_us: int) -> None:
+        """Record that two working hosts have been connected for some time."""
+        for near, far in ((one, other), (other, one)) if for_us >= MET_US else ():
+            if far.replica is not None and near.disk.head(far.replica.facts.me) is not None:
+                address = self._network.address_seen(far.index, near.index)
+                self._addresses[near.disk.lifetime, far.disk.lifetime] = address
+
+    def is_current(self, host: Host, other: Host) -> bool:
+        """Return whether a host has seen another at the address that the other's interface has now."""
+        known = self._addresses.get((host.disk.lifetime, other.disk.lifetime))
+        return known == self._network.addresses.own(other.index)
