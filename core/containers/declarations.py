@@ -1,7 +1,8 @@
 """Publishes what `weave compose-up` has applied on this host, with what only this host knows about those projects.
 
 That is which jobs have completed, because `docker system prune` removes their containers, and which services have a
-container that a limit keeps unpublished, so that no host takes those for missing.
+container that a limit keeps unpublished, so that no host takes those for missing. It is also which hosts with the same
+nickname this one replaces (`core.containers.declared.hosts_by_name`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from core.component import Component
+from core.containers.declared import namesakes, project_records
 from core.containers.description import UNKNOWN, Declaration
 from core.containers.inventory import EVICT_BELOW_SIZE, Inventory
 from core.containers.tracker import Container, Tracker
@@ -17,13 +19,15 @@ from core.context import Context
 from core.defaults import COMPOSE_DIRECTORY
 from core.events import ProjectsDeclared
 from core.facts.keys import project_key, read_project_key
-from core.facts.types import ProjectRecord, gone, put
+from core.facts.types import PeerRecord, ProjectRecord, gone, put
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from crdt.fact import FACT_BODY_SIZE_MAX, size_of
 
 RECORD_SIZE_MAX = FACT_BODY_SIZE_MAX // 2
-"""Of a declaration alone. Each of the two lists that the agent adds is shorter than its placement."""
+"""Of a declaration alone. Each of the two lists of services that the agent adds is shorter than its placement."""
+REPLACED_MAX = 16
+"""The predecessors that a record names. With more that were never removed, its nickname stays ambiguous."""
 
 
 class Declarations(Component):
@@ -41,6 +45,7 @@ class Declarations(Component):
         """Why the declaration of a project is not published."""
         self._unpublished: dict[str, tuple[str, str]] = {}
         """The project and the service of each container that has no fact, by its ID."""
+        self._namesakes_seen: object = None
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield the projects whose declarations other hosts do not get."""
@@ -59,6 +64,7 @@ class Declarations(Component):
         before, self._wanted = self._wanted, {}
         for item in event.projects:
             self._wanted[item.project] = self._record(item, before.get(item.project))
+        self._list_replaced()
         self._write()
         # Their containers take precedence from now on, and a job may have completed before.
         self._tracker.revisit_projects(self._wanted)
@@ -84,7 +90,12 @@ class Declarations(Component):
         # Until Docker has described all containers, the lists of the previous agent are the better ones.
         if self._inventory.changed and self._tracker.is_complete:
             self._list_unpublished()
-        if self._inventory.changed or self._lacks_room:
+        context = self._context
+        inputs = context.facts.version(PeerRecord, ProjectRecord), context.network.reached
+        have_hosts_changed, self._namesakes_seen = inputs != self._namesakes_seen, inputs
+        if have_hosts_changed:
+            self._list_replaced()
+        if self._inventory.changed or self._lacks_room or have_hosts_changed:
             self._write()
 
     def _record(self, item: Declaration, before: ProjectRecord | None) -> ProjectRecord:
@@ -122,6 +133,16 @@ class Declarations(Component):
             services = tuple(sorted({service for name, service in self._unpublished.values() if name == project}))
             if services != record.unpublished:
                 self._wanted[project] = replace(record, unpublished=services)
+
+    def _list_replaced(self) -> None:
+        context, facts = self._context, self._context.facts
+        unreachable = [peer for peer in facts.peers() if peer != context.me and not context.network.reachable(peer)]
+        records = project_records(facts, frozenset(unreachable)) if unreachable else {}
+        for project, record in self._wanted.items():
+            groups = namesakes(facts, records.get(project, {}), unreachable) if record.host else {}
+            replaced = tuple(groups.get(record.host, ())[:REPLACED_MAX])
+            if replaced != record.replaces:
+                self._wanted[project] = replace(record, replaces=replaced)
 
     def _write(self) -> None:
         context = self._context

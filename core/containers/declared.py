@@ -33,13 +33,35 @@ def placed_pairs(record: ProjectRecord) -> list[tuple[str, str]]:
 
 def hosts_by_name(
     facts: FactIndex, records: Mapping[PeerName, ProjectRecord], hosts: Sequence[PeerName]
-) -> dict[str, PeerName]:
-    """Return the host that each nickname means in the declarations of one project; of several, the first.
+) -> dict[str, list[PeerName]]:
+    """Return the hosts that each nickname may mean in the declarations of one project, those that have declared first.
 
-    A renamed host is still found by the name under which it has declared.
+    A reinstalled host shares its nickname with its predecessor until that is removed. No clock shows which is newer,
+    but only the successor can have seen the other one unreachable (`ProjectRecord.replaces`). Several hosts remain if
+    that does not decide it.
     """
     if not records:
         return {}
-    declared = {records[peer].host: peer for peer in reversed(hosts) if peer in records and records[peer].host}
-    writers = ((peer, facts.get(peer, peer_key(), PeerRecord)) for peer in reversed(hosts))
-    return {record.nickname: peer for peer, record in writers if record is not None} | declared
+    return {name: _not_replaced(peers, records) for name, peers in namesakes(facts, records, hosts).items()}
+
+
+def namesakes(
+    facts: FactIndex, records: Mapping[PeerName, ProjectRecord], hosts: Sequence[PeerName]
+) -> dict[str, list[PeerName]]:
+    """Group hosts by nickname. A renamed host is still found by the name under which it has declared."""
+    declared = {peer: records[peer].host for peer in hosts if peer in records and records[peer].host}
+    groups: dict[str, list[PeerName]] = {}
+    for peer, name in declared.items():
+        groups.setdefault(name, []).append(peer)
+    taken = frozenset(groups)
+    for peer in hosts:
+        writer = facts.get(peer, peer_key(), PeerRecord)
+        if writer is not None and not (peer in declared and writer.nickname in taken):
+            groups.setdefault(writer.nickname, []).append(peer)
+    return groups
+
+
+def _not_replaced(peers: list[PeerName], records: Mapping[PeerName, ProjectRecord]) -> list[PeerName]:
+    """Return the hosts that no other of them replaces; all of them if they replace each other."""
+    replaced = {other for peer in peers if peer in records for other in records[peer].replaces}
+    return [peer for peer in peers if peer not in replaced] or peers

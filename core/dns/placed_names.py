@@ -2,7 +2,7 @@
 
 A proxy that starts while a home line is down must not be told that its upstream does not exist. That is safe only for a
 service that this host's own declaration places on the unreachable host: after a forced move, no write may reach the
-abandoned database when its host returns.
+abandoned database when its host returns. For the same reason, a nickname that may mean several hosts means none here.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ class PlacedNames:
         placed = []
         for project, records in project_records(facts, frozenset(members)).items():
             if own := records.get(context.me):
-                peers = hosts_by_name(facts, records, members)
+                candidates = hosts_by_name(facts, records, members)
+                peers = {name: hosts[0] for name, hosts in candidates.items() if len(hosts) == 1}
                 placed += [(peers[host], project, service) for service, host in placed_pairs(own) if host in peers]
         return frozenset(placed)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from core.containers.declared import project_records
 from core.containers.description import STOPPED, Declaration
 from core.containers.index import by_holder
 from core.dns.records import is_in_network, zone_key
@@ -53,12 +54,27 @@ def snapshot(simulation: Simulation) -> None:
             raise Violation(f"I6: {host.name} keeps {wrong[0][0]}, which it has not placed on an unreachable host")
         # The names of a host that has been removed or revoked go.
         removed = [read_retired_key(key) for _, key, _ in replica.facts.all(RetiredRecord)]
-        # A reinstalled host shares its nickname with its predecessor, and the placement means only one of them.
-        nicknames = {peer: record.nickname for peer, _, record in replica.facts.all(PeerRecord)}
         for name, peer in placed.items() if not simulation.scenario.host_keys else ():
-            is_ambiguous = list(nicknames.values()).count(nicknames[peer]) > 1
-            if name not in kept and peer not in removed and not is_ambiguous:
+            older, newer = _namesakes(simulation, replica, peer)
+            if name in kept and any(other not in removed for other in newer):
+                raise Violation(f"I6: {host.name} keeps {name[0]} of {peer}, which a newer host has replaced")
+            if name not in kept and peer not in removed and not newer and _has_announced(replica, peer, older):
                 raise Violation(f"I6: {host.name} withholds {name[0]}, which it has placed on an unreachable host")
+
+
+def _namesakes(simulation: Simulation, replica: Replica, peer: PeerName) -> tuple[list[PeerName], list[PeerName]]:
+    """Return the known peers with a peer's nickname that were installed before it, and those installed after it."""
+    nicknames = {other: record.nickname for other, _, record in replica.facts.all(PeerRecord)}
+    others = [other for other, nickname in nicknames.items() if other != peer and nickname == nicknames[peer]]
+    ranks = {name: rank for rank, name in enumerate(simulation.former_names)}
+    newer = [other for other in others if ranks.get(other, len(ranks)) > ranks.get(peer, len(ranks))]
+    return [other for other in others if other not in newer], newer
+
+
+def _has_announced(replica: Replica, peer: PeerName, predecessors: Sequence[PeerName]) -> bool:
+    """Return whether a replica has received a peer's record that it replaces these hosts."""
+    record = project_records(replica.facts, (peer,)).get(PROJECT, {}).get(peer)
+    return all(record is not None and other in record.replaces for other in predecessors)
 
 
 def _placed_names(simulation: Simulation, host: Host, replica: Replica) -> Iterator[tuple[tuple[str, int], PeerName]]:

@@ -4,9 +4,23 @@ from __future__ import annotations
 
 import pytest
 
+from core.facts.types import NameRecord
 from core.types import Instant
 from core.views.projects.view import project_view
-from sim.actions import BackUp, CutPower, Heal, Kill, PlaceProject, PruneContainers, RemovePeers, RollBack, Split, Start
+from sim.actions import (
+    BackUp,
+    CutPower,
+    Heal,
+    Kill,
+    PlaceProject,
+    PruneContainers,
+    Reinstall,
+    RemovePeers,
+    RollBack,
+    Split,
+    Start,
+    StepClock,
+)
 from sim.checks import projects
 from sim.faults.docker_plugin import JOB, StartPluginContainer, StopPluginContainer
 from sim.faults.projects import DATABASE, NETWORK, PROJECT, WEB
@@ -18,7 +32,7 @@ NAME = f"@{DATABASE}.{NETWORK}."
 @pytest.fixture
 def network() -> SimulatedNetwork:
     """The database and its job are on `a`, and the web server is on `b`."""
-    network = SimulatedNetwork(THREE, universe="10.32.0.0/12", kernels=True)
+    network = SimulatedNetwork(THREE, universe="10.32.0.0/12", kernels=True, allow=("two-rings",))
     network.wait(5_000)
     network.perform(*(PlaceProject(host, A, (B,)) for host in (A, B)))
     for host, service in ((A, DATABASE), (A, JOB), (B, WEB)):
@@ -87,3 +101,28 @@ def test_a_host_that_was_restored_from_a_backup_publishes_its_placement_again(ne
     network.perform(CutPower(A))
     network.wait(70_000)
     assert keeps_database(network, B)
+
+
+def reinstall_database_host(network: SimulatedNetwork) -> None:
+    """Give the host a new peer name, and a clock that is a day behind its predecessor's."""
+    assert network.perform(StepClock(A, -86_400_000), Reinstall(A, renamed=True)) == [True] * 2
+    network.wait(70_000)
+
+
+def test_a_reinstalled_host_replaces_its_predecessor_also_after_a_restart(network: SimulatedNetwork) -> None:
+    reinstall_database_host(network)
+    network.perform(StartPluginContainer(A, f"{DATABASE}2", network=NETWORK, project=PROJECT, service=DATABASE))
+    network.wait(9_000)
+    successor, server = network.world.hosts[A], network.world.hosts[B]
+    addresses = {record.address for _, record in server.replica.facts.of(successor.config.peer, NameRecord)}
+    network.perform(CutPower(A))
+    network.wait(70_000)
+    network.perform(Kill(B), Start(B))
+    network.wait(20_000)
+    assert {answer.address for answer in server.served[NAME].unreachable} == addresses
+
+
+def test_a_predecessors_names_go_before_the_project_is_placed_on_its_successor(network: SimulatedNetwork) -> None:
+    del network.simulation.docker.declared[A]
+    reinstall_database_host(network)
+    assert not keeps_database(network, B)

@@ -50,7 +50,7 @@ class Placements:
         self._facts = facts
         self.records = records
         """By host, including those that say only that their file has no declaration."""
-        peers = hosts_by_name(facts, records, hosts)
+        peers = {name: candidates[0] for name, candidates in hosts_by_name(facts, records, hosts).items()}
         every = [_resolved(peer, record, peers) for peer, record in records.items() if record.placement]
         self.declarations = {it.peer: it for it in every if not _is_bystander(it, every)}
 
