@@ -13,7 +13,8 @@ from dataclasses import replace
 from core.component import Component
 from core.containers.declared import namesakes, project_records
 from core.containers.description import UNKNOWN, Declaration
-from core.containers.inventory import EVICT_BELOW_SIZE, Inventory
+from core.containers.inventory import Inventory
+from core.containers.local_containers import EVICT_BELOW_SIZE
 from core.containers.tracker import Container, Tracker
 from core.context import Context
 from core.defaults import COMPOSE_DIRECTORY

@@ -18,7 +18,7 @@ from core.containers import shared_labels
 from core.containers.declared import is_declared
 from core.containers.description import STOPPED, UNKNOWN, Description
 from core.containers.images import image_digest
-from core.containers.local_containers import LocalContainers
+from core.containers.local_containers import EVICT_BELOW_SIZE, LocalContainers
 from core.containers.names import group_of, needed_names, network_label, reserved_names
 from core.containers.shared_labels import DISABLED, NO_ROOM
 from core.containers.tracker import Container, Tracker
@@ -31,8 +31,6 @@ from crdt.fact import FACT_BODY_SIZE_MAX, STREAM_SIZE_MAX, size_of
 
 RESERVED_SIZE = STREAM_SIZE_MAX // 4
 """Bytes of the stream that a new fact must leave free."""
-EVICT_BELOW_SIZE = STREAM_SIZE_MAX // 6
-"""With fewer bytes left, facts are withdrawn. Requests for addresses and names are rejected only at a tenth."""
 
 
 class Inventory(Component):

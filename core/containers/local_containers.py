@@ -22,8 +22,8 @@ FACTS_MAX, FACT_SIZE_MAX = 256, 512
 """Together, the facts take at most an eighth of this host's stream, and usually a few kilobytes."""
 RESERVED_SIZE = STREAM_SIZE_MAX // 2
 """With fewer bytes of the stream left, all are withdrawn but those of declared projects."""
-DECLARED_RESERVED_SIZE = STREAM_SIZE_MAX // 6
-"""With fewer, those are withdrawn too."""
+EVICT_BELOW_SIZE = STREAM_SIZE_MAX // 6
+"""With fewer, any container's fact may be withdrawn. Requests for addresses and names are rejected only at a tenth."""
 
 
 class LocalContainers:
@@ -71,7 +71,7 @@ class LocalContainers:
 
     def _has_room_for(self, record: LocalContainerRecord) -> bool:
         context = self._context
-        reserved = DECLARED_RESERVED_SIZE if is_declared(context, record.project) else RESERVED_SIZE
+        reserved = EVICT_BELOW_SIZE if is_declared(context, record.project) else RESERVED_SIZE
         return bool(context.room) and context.size_left >= reserved
 
     def _displace_for(self, record: LocalContainerRecord) -> bool:
