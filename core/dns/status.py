@@ -24,13 +24,20 @@ class NameStatus:
     ttl_s: int
     """The TTL in seconds."""
     is_present: bool
-    """The record is served. Records of unreachable hosts are withheld."""
+    """Its host counts as reachable."""
     why: str
     """Why it exists, as text for users."""
     at_ms: int
     """When it was registered, on the wall clock of that host."""
     state: str = READY
     """The state of its container, if the record follows it."""
+    is_last_known: bool = False
+    """Its host is unreachable, but it belongs to a placed service that has no reachable replica."""
+
+    @property
+    def is_served(self) -> bool:
+        """Whether responses may contain it. Otherwise it is withheld, because its host is unreachable."""
+        return self.is_present or self.is_last_known
 
 
 @dataclass(frozen=True, slots=True)

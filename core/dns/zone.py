@@ -153,10 +153,19 @@ class Zone(Component):
                 why=str(record.why),
                 at_ms=record.at_ms,
                 state=self._owners.of(peer, record).state,
+                is_last_known=self._is_last_known(key, peer, record),
             )
             for (peer, _), record in self._records_of(key)
             if isinstance(record, NameRecord) and not _in_project(record)
         )
+
+    def _is_last_known(self, key: str, peer: PeerName, record: NameRecord) -> bool:
+        """Return whether the clients of a record's project receive it although its host is unreachable."""
+        answers = self._served.get(key)
+        if answers is None or self._hold.is_present(peer) or not self._owners.is_placed(peer, record, self._placed):
+            return False
+        project = self._owners.of(peer, record).project
+        return not any(host.project == project for host in answers.hosts)
 
     def _read(self, peer: PeerName, keys: Iterable[str]) -> None:
         """Update the index from a peer's facts with these keys."""

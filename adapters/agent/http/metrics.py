@@ -180,7 +180,7 @@ def _host_samples(status: Status) -> Iterator[Sample]:
     yield "weave_kernel_troubles", (), len(status.kernel)
     yield "weave_facts", (), status.facts
     yield "weave_dns_entries", (), sum(entry.peer == status.config.peer for entry in status.names)
-    yield "weave_dns_withheld", (), sum(not entry.is_present for entry in status.names)
+    yield "weave_dns_withheld", (), sum(not entry.is_served for entry in status.names)
     yield "weave_services", (), len(status.services)
     yield "weave_services_silent", (), sum(not service.answering for service in status.services)
     yield "weave_service_endpoints", (), sum(service.answering for service in status.services)

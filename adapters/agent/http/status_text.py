@@ -80,15 +80,19 @@ def peers_text(status: Status) -> str:
 
 
 def dns_text(status: Status) -> str:
-    """Return one line per DNS record. Records that are withheld because their host is unreachable follow a blank line.
+    """Return one line per DNS record. Those of unreachable hosts follow a blank line, with a remark.
 
     The columns are the name without the domain, the address, the container and the peer.
     """
     if not status.config.dns:
         return ""
     present = [_name(entry, status.config.domain) for entry in status.names if entry.is_present]
-    withheld = [_name(entry, status.config.domain) for entry in status.names if not entry.is_present]
-    return lines_of([*present, *(["", *(f"{line} - withheld: unreachable!" for line in withheld)] if withheld else [])])
+    unreachable = [
+        f"{_name(entry, status.config.domain)} - {'last-known' if entry.is_served else 'withheld'}: unreachable!"
+        for entry in status.names
+        if not entry.is_present
+    ]
+    return lines_of([*present, *(["", *unreachable] if unreachable else [])])
 
 
 def ipam_text(status: Status) -> str:

@@ -329,7 +329,7 @@ def _names(status: Status) -> Iterator[tuple[str, Item]]:
                 "address": address,
                 "peer": entry.peer,
                 "container": entry.container,
-                "is_present": entry.is_present,
+                "is_present": entry.is_served,
                 "why": entry.why,
                 "at_ms": _number(entry.at_ms),
             },

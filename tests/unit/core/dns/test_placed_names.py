@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from adapters.agent.http.status_text import dns_text
 from core.events import PolicyExplain, RemovePeers
+from core.types import Instant
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
 
@@ -58,3 +60,15 @@ def test_other_names_are_withheld_as_ever(shop: PlacedShop, network: str, is_dec
     assert shop.resolve(web, "db") == [db.addresses[network]]
     shop.disconnect()
     assert shop.resolve(web, "db") == []
+
+
+def test_the_status_calls_a_record_withheld_only_when_it_is(shop: PlacedShop) -> None:
+    def remarks() -> list[str]:
+        lines = dns_text(shop.vps.replica.describe(Instant(0, 0))).splitlines()
+        return [line.partition(" - ")[2] for line in lines if line.startswith("db.")]
+
+    shop.whole()
+    shop.disconnect()
+    assert remarks() == ["last-known: unreachable!"]
+    shop.start(shop.vps, "db")
+    assert remarks() == ["", "withheld: unreachable!"]
