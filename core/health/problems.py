@@ -90,6 +90,8 @@ class Problem(StrEnum):
     # Alarms.
     JOURNAL_UNWRITABLE = "journal-unwritable"
     HISTORY_UNWRITABLE = "history-unwritable"
+    RECORDING_STOPPED = "recording-stopped"
+    """The recording of `--record` has stopped, or could not start."""
     ACCESS_LIST_UNWRITABLE = "access-list-unwritable"
     INVALID_FACTS = "invalid-facts"
     NETWORK_FULL = "network-full"

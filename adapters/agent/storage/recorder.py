@@ -1,8 +1,9 @@
 """Records the inputs and outputs of the agent's state machine, for replay in the simulator (`weave launch --record`).
 
-Recording is best-effort. If the file cannot be written, recording stops, the reason is logged once, and the agent keeps
-running. Writes happen on a separate thread, so a hung disk does not block the event loop. Both the write queue and the
-file are bounded. An existing recording is renamed to `FILE.1`, so a restarted agent keeps that of its previous run.
+Recording is best-effort. If the file cannot be written, recording stops, the reason is logged once and raised as an
+alarm, and the agent keeps running. Writes happen on a separate thread, so a hung disk does not block the event loop.
+Both the write queue and the file are bounded. An existing recording is renamed to `FILE.1`, so a restarted agent keeps
+that of its previous run.
 
 The file is never fsynced: a recording survives an agent crash, but not necessarily a power failure.
 """
@@ -15,7 +16,7 @@ import os
 import platform
 import stat
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from queue import SimpleQueue
 
@@ -38,6 +39,8 @@ from core.formats.recording import (
     effect_digests,
     encode,
 )
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.types import Instant
 
@@ -49,6 +52,10 @@ REASON_SIZE_MAX = 200
 """The maximum length of the reason for stopping, in characters. At four bytes each, it fits into `END_SIZE`."""
 CLOSE_WAIT_S = 5.0
 """How long shutdown waits for a hung disk."""
+ADVICE = (
+    "to record again, correct that and run 'weave upgrade --force', or change --record or --record-limit with "
+    "'weave set'; to turn recording off, run 'weave set --unset record'"
+)
 
 
 class Recorder:
@@ -69,7 +76,8 @@ class Recorder:
         self._log = log
         self._writer: _Writer | None = None
         self._is_recording = False
-        self._is_end_logged = False
+        self._failure = ""
+        """Why nothing is recorded, as a message; empty while the recording works."""
 
     def begin(self, config: Config, recovered: Recovered, entropy: int) -> None:
         """Create the file and write the replica's initial state. Blocks on disk I/O."""
@@ -83,10 +91,15 @@ class Recorder:
                 self._path.unlink(missing_ok=True)
                 raise
         except OSError as error:
-            self._log(LogLevel.WARNING, f"cannot record to {self._path}: {error.strerror}")
+            self._fail(f"cannot record to {self._path}: {error.strerror}")
             return
         self._log(LogLevel.INFO, f"recording to {self._path}, at most {self._size_max} bytes")
         self._writer, self._is_recording = _Writer(fd), True
+
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm if the recording has stopped, or could not start."""
+        if self._failure:
+            yield alarm(Problem.RECORDING_STOPPED, self._failure, ADVICE)
 
     def record_event(self, at: Instant, event: Event) -> None:
         """Record an event. Must be called before the replica handles it."""
@@ -112,8 +125,8 @@ class Recorder:
             return
         self._is_recording = False
         write_error = self._writer.close()
-        if write_error and not self._is_end_logged:
-            self._log_end(write_error)
+        if write_error and not self._failure:
+            self._report_end(write_error)
 
     def _end(self, last: Ended | Failed) -> None:
         if self._writer is not None and self._is_recording:
@@ -139,7 +152,7 @@ class Recorder:
         reason = self._why_not_writable(self._writer, len(data))
         if reason:
             self.end(reason)
-            self._log_end(reason)
+            self._report_end(reason)
         else:
             self._size += len(data)
             self._writer.put(data)
@@ -157,11 +170,12 @@ class Recorder:
             return f"the disk is too slow or not responding: {waiting_size} bytes are waiting to be written"
         return ""
 
-    def _log_end(self, why: str) -> None:
-        self._is_end_logged = True
-        self._log(
-            LogLevel.WARNING, f"recording to {self._path} has stopped: {why}; the part recorded so far can be replayed"
-        )
+    def _report_end(self, why: str) -> None:
+        self._fail(f"recording to {self._path} has stopped: {why}; the part recorded so far can be replayed")
+
+    def _fail(self, message: str) -> None:
+        self._failure = message
+        self._log(LogLevel.WARNING, message)
 
 
 class RecordedReplica:
@@ -191,6 +205,10 @@ class Recording(AgentPart):
         """`config`, `recovered` and `entropy` are the inputs from which the replica was created."""
         self._recorder = recorder
         self._initial_state = config, recovered, entropy
+
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield the recorder's alarm."""
+        return self._recorder.problems()
 
     async def start(self) -> None:
         """Start recording. `main` starts this last, so that a failed startup does not replace the last recording."""

@@ -93,6 +93,7 @@ def create_components(
         ),
         Reporter(loop.job_failures.problems),
         Alarm(Problem.FIREWALL, driver.udp_flows.alarm),
+        *(Reporter(part.problems) for part in recording),
     ]
     links = LinkFigures(replica.mesh, sleeve.link_quality, driver.traffic)
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)

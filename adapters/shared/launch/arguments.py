@@ -15,6 +15,7 @@ VARIABLES = {
     "WEAVE_HTTP_ADDR": "--http-addr",
     "WEAVE_STATUS_ADDR": "--status-addr",
     "WEAVE_DATA_DIR": DATA_DIR,
+    "WEAVE_RECORD": "--record",
     "DOCKER_BRIDGE": "--docker-bridge",
 }
 """The environment variables that are equivalent to options."""

@@ -99,3 +99,20 @@ def test_recording_of_a_killed_agent_replays_to_the_last_complete_record(lab: La
     assert any(address in repr(step.effects) for step in steps)
     _, earlier = replayed(directory / "A.1")
     assert earlier.outcome.ended == "the agent was stopped", "the previous recording must be rotated"
+
+
+def test_recording_that_cannot_start_is_a_problem_until_its_advice_is_followed(lab: Lab, directory: Path) -> None:
+    def has_problem() -> bool:
+        return "cannot record to" in lab.run("B", "weave", "status", timeout_s=TIMEOUT_S).stdout
+
+    def run(*args: str) -> str:
+        result = lab.run("B", "weave", *args, timeout_s=TIMEOUT_S)
+        assert result.returncode == 0, result.stderr
+        return result.stderr
+
+    assert "cannot record to" in run("set", "--record", f"{directory}/missing/B")
+    assert has_problem()
+    (directory / "missing").mkdir()
+    run("upgrade", "--force")
+    assert not has_problem()
+    assert (directory / "missing" / "B").exists()

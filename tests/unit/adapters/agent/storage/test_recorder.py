@@ -93,6 +93,7 @@ def test_recording_contains_config_recovered_state_events_and_end_reason(tmp_pat
     assert entries[0].told.at == AT
     assert entries[0].decided == effect_digests([DumpKernel()])
     assert recording.ended == "the agent was stopped"
+    assert not list(harness.recorder.problems())
     assert harness.log == [(LogLevel.INFO, f"recording to {harness.path}, at most {LARGE_LIMIT} bytes")]
 
 
@@ -152,6 +153,7 @@ def test_recording_stops_at_the_size_limit_and_records_the_reason(tmp_path: Path
     assert events == harness.replica.events[: len(events)]
     assert len(events) > 3
     assert recording.ended == f"the limit of {size_max} bytes was reached"
+    assert [problem.result for problem in harness.recorder.problems()] == harness.warnings
     assert recording.torn_size == 0
     (warning,) = harness.warnings
     assert (
@@ -185,6 +187,7 @@ def test_path_that_is_not_a_recording_is_never_rotated_or_overwritten(tmp_path: 
         (warning,) = harness.warnings
         assert warning.startswith(f"cannot record to {tmp_path / name}: ")
         assert "None" not in warning
+        assert [problem.result for problem in harness.recorder.problems()] == [warning]
     assert other_file.read_bytes() == b"something else"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["directory", "fifo", "link", "precious"]
     (tmp_path / "empty").touch()

@@ -39,6 +39,7 @@ def test_only_the_named_options_change(words: str, args: str, expected: str) -> 
 
 def test_the_equivalent_variable_and_outdated_detections_are_dropped() -> None:
     assert changed("", "--unset mtu", WEAVE_MTU="1300", WEAVE_PORT="7000").variables == {"WEAVE_PORT": "7000"}
+    assert changed("", "--unset record", WEAVE_RECORD="/file").variables == {}
     assert changed("", "--no-dns").found == FOUND
     assert changed("", "--unset plugin").found == ["--proxy=true"]
     assert changed("", "--docker-api=").found == []
