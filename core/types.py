@@ -235,3 +235,14 @@ def utc_text(wall_ms: int) -> str:
     year = year_of_era + era * 400 + (month <= 2)
     seconds = rest_ms // 1000
     return f"{year:04}-{month:02}-{day:02} {seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+
+
+def duration_text(span_ms: int) -> str:
+    """Format a duration in its two largest units, as in `17 s` or `2 h 5 min`."""
+    seconds = (span_ms + 500) // 1000
+    if seconds < 60:
+        return f"{seconds} s" if seconds else "less than 1 s"
+    minutes, hours = seconds // 60, seconds // 3600
+    if not hours:
+        return f"{minutes} min {seconds % 60} s"
+    return f"{hours} h {minutes % 60} min" if hours < 24 else f"{hours // 24} d {hours % 24} h"

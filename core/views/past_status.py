@@ -76,7 +76,10 @@ class Past:
     def describe(self) -> Status:
         """Return the parts of the status that can be derived from facts. O(all facts)."""
         context = self.context
-        ipam, zone = self._ipam(), Zone(context)
+        # DNS waits some seconds for a path to a connected peer, but no time passes here.
+        hops = self.topology.next_hops
+        routed = FixedNetwork(reached=frozenset((context.me, *hops)), next_hops=hops)
+        ipam, zone = self._ipam(), Zone(replace(context, network=routed))
         zone.facts_changed()
         services = ServiceRegistry(context)
         services.refresh()

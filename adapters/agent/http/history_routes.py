@@ -19,6 +19,7 @@ from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now
 from adapters.shared.options.settings import Settings
 from core.replica import Replica
+from core.views.why.evidence import LiveState
 from crdt.fact import Delta
 from crdt.store import Store
 
@@ -59,15 +60,16 @@ class HistoryRoutes(AgentPart):
     async def _why(self, request: web.Request, *, is_root: bool = True) -> web.Response:
         what, form = request.query.get("what", ""), request.query.get("format", "")
         links = {} if self._status is None else await self._status.measure_links()
+        agent = LiveState(links, frozenset(filter(self._replica.zone.is_present, self._replica.facts.peers())))
         # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
         def query() -> str:
             if is_root:
-                explanation = history_text.why(settings.config, history, now_ms, _streams(store), what, links=links)
+                explanation = history_text.why(settings.config, history, now_ms, _streams(store), what, agent=agent)
             else:
-                explanation = history_text.why_without_root(settings.config, now_ms, _streams(store), what, links)
+                explanation = history_text.why_without_root(settings.config, now_ms, _streams(store), what, agent)
             return history_text.formatted(explanation, form)
 
         return await self.answer(query)

@@ -27,7 +27,7 @@ from core.kernel.plan import EXPOSED
 from core.types import utc_text
 from core.views.past_status import Past
 from core.views.status import Status
-from core.views.why.evidence import NO_LINKS, Links
+from core.views.why.evidence import NOT_LIVE, LiveState
 from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
 from crdt.fact import Delta
@@ -102,7 +102,7 @@ def why(
     streams: Iterable[Delta] | None,
     what: str,
     *,
-    links: Links = NO_LINKS,
+    agent: LiveState = NOT_LIVE,
 ) -> Explanation:
     """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: QueryError."""
     try:
@@ -118,15 +118,15 @@ def why(
         except HistoryError as error:
             # The current facts can still be explained.
             history_error = str(error)
-        return explain(what, now, facts, history_error, links=links)
+        return explain(what, now, facts, history_error, agent=agent)
     except HistoryError as error:
         raise QueryError(str(error)) from None
 
 
-def why_without_root(config: Config, now_ms: int, streams: Iterable[Delta], what: str, links: Links) -> Explanation:
+def why_without_root(config: Config, now_ms: int, streams: Iterable[Delta], what: str, agent: LiveState) -> Explanation:
     """Answer `weave why WHAT` for any local user: without the history, labels and TXT records."""
     now = Past(config, streams, now_ms, random.Random(0))
-    return explain(what, now, (), "only root may read the history", links=links, is_root=False)
+    return explain(what, now, (), "only root may read the history", agent=agent, is_root=False)
 
 
 def why_text(explanation: Explanation) -> str:

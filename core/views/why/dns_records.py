@@ -77,6 +77,9 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
             steps.append(Step(reason, depth=1, is_main=True))
             continue
         steps += _why_withheld(evidence, fact.peer)
+        if fact in shown and not evidence.has_route(fact.peer):
+            reason = f"served for a few more seconds, although there is no route to {evidence.of(fact.peer)}"
+            steps.append(Step(reason, depth=1, is_main=True))
         if states[fact] != READY and not _withheld(evidence, fact.peer):
             verdict = "withheld" if is_any_ready else "served, because no container with this name is ready"
             steps.append(Step(f"{verdict}: its container is {states[fact]}", depth=1, is_main=True))
@@ -101,7 +104,7 @@ def _withheld(evidence: Evidence, peer: PeerName) -> str:
     """Return why the names of a peer are withheld; empty if they are answered."""
     if peer in evidence.dead:
         return f"{evidence.of(peer)} was removed and has published nothing since"
-    if peer != evidence.me and not evidence.past.reachable(peer):
+    if not evidence.is_served(peer):
         return f"{evidence.of(peer)} is unreachable from this host"
     return ""
 

@@ -40,13 +40,13 @@ def docker_steps(evidence: Evidence, holder: str) -> Iterator[Step]:
 
 def shown_state(evidence: Evidence, peer: PeerName, record: ContainerRecord | None) -> str:
     """Return the state of a container in the words of `weave ls`."""
-    return container_state(record, CONNECTED if peer == evidence.me or evidence.past.reachable(peer) else None)
+    return container_state(record, CONNECTED if evidence.has_route(peer) else None)
 
 
 def _listing(evidence: Evidence, peer: PeerName, record: ContainerRecord) -> str:
     """Explain whether this host's discovery socket lists a container."""
     why = "" if record.sharing == SHARED else WHY_NOT_SHARED.get(record.sharing, record.sharing)
-    if not why and peer != evidence.me and not evidence.past.reachable(peer):
+    if not why and not evidence.is_served(peer):
         why = f"{evidence.of(peer)} is unreachable from this host"
     if why:
         return f"not listed for reverse proxies: {why}"

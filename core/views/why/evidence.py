@@ -10,9 +10,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
-from types import MappingProxyType
 from typing import Any, Generic, TypeVar, cast
 
 from core.facts.removed_peers import removed_peers
@@ -26,12 +25,22 @@ from core.views.why.history import HistoryFact
 from crdt.fact import Fact, Origin
 
 B = TypeVar("B", bound=Body)
-Links = Mapping[PeerName, LinkQuality]
-"""The measured quality of the links to this host's neighbours. It is known only for the present."""
-NO_LINKS: Links = MappingProxyType({})
 RECEIVED_LATE_MS = 2_000
 """If a fact took longer to arrive, or clocks differ by more, an explanation mentions it."""
 PEER_NAME = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}")
+
+
+@dataclass(frozen=True, slots=True)
+class LiveState:
+    """What only the running agent knows, and only about the present."""
+
+    links: Mapping[PeerName, LinkQuality] = field(default_factory=dict)
+    """The measured quality of the links to this host's neighbours."""
+    served: frozenset[PeerName] = frozenset()
+    """The peers whose DNS records are served. That continues for some seconds without a route."""
+
+
+NOT_LIVE = LiveState()
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,9 +90,11 @@ class ParsedFact(Generic[B]):
 class Evidence:
     """The facts of one host at one time, sorted for explanations."""
 
-    def __init__(self, past: Past, history: Iterable[HistoryFact], history_error: str, links: Links = NO_LINKS) -> None:
+    def __init__(
+        self, past: Past, history: Iterable[HistoryFact], history_error: str, agent: LiveState = NOT_LIVE
+    ) -> None:
         self.past = past
-        self.links = links
+        self.agent = agent
         self.me = past.context.me
         self.history_error = history_error
         """Why the history is unavailable; empty if it is available."""
@@ -95,6 +106,14 @@ class Evidence:
     def dead(self) -> OrderedSet[PeerName]:
         """Peers that were removed and have written nothing since."""
         return removed_peers(self.past.context)
+
+    def has_route(self, peer: PeerName) -> bool:
+        """Return whether container traffic reaches a host. Control connections outlast a failed path for a while."""
+        return peer == self.me or peer in self.past.topology.next_hops
+
+    def is_served(self, peer: PeerName) -> bool:
+        """Return whether DNS and the discovery socket include the containers of a host."""
+        return self.has_route(peer) or peer in self.agent.served
 
     def live(self, kind: type[B]) -> Iterator[ParsedFact[B]]:
         """Yield the facts of a kind that count: those of every peer's newest incarnation."""

@@ -35,7 +35,7 @@ from core.views.past_status import Past
 from core.views.why.address import address_steps, holder_names
 from core.views.why.dns_records import absolute, matching_names, name_steps, names
 from core.views.why.docker_containers import docker_identities, docker_steps
-from core.views.why.evidence import NO_LINKS, Evidence, Links, Step
+from core.views.why.evidence import NOT_LIVE, Evidence, LiveState, Step
 from core.views.why.history import HistoryFact
 from core.views.why.peers import peer_steps
 from core.views.why.projects import project_and_network_names, project_parts
@@ -109,7 +109,7 @@ def explain(
     history: tuple[HistoryFact, ...],
     history_error: str = "",
     *,
-    links: Links = NO_LINKS,
+    agent: LiveState = NOT_LIVE,
     is_root: bool = True,
 ) -> Explanation:
     """Explain a word. O(all facts).
@@ -117,7 +117,7 @@ def explain(
     `history` holds the facts that the history found for `history_search_terms`; `history_error` explains why there are
     none.
     """
-    evidence = Evidence(past, history, history_error, links)
+    evidence = Evidence(past, history, history_error, agent)
     meaning = _meaning(what, evidence)
     parts: list[tuple[str, str, tuple[Step, ...]]] = []
     if meaning.address is not None:

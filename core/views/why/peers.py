@@ -1,4 +1,4 @@
-"""Explains a host's state for `weave why`: the route to it, its links, and how many addresses it owns.
+"""Explains a host's state for `weave why`: the route to it, its outages, its links, and how many addresses it owns.
 
 The explanation also shows whether the host was removed (`weave rmpeer`) or has lost its saved state.
 """
@@ -6,16 +6,20 @@ The explanation also shows whether the host was removed (`weave rmpeer`) or has 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from core.facts.keys import fence_key, link_key, peer_key, read_link_key, retired_key
 from core.facts.types import FenceRecord, LinkRecord, PeerRecord, RetiredRecord, TakeoverRecord
 from core.health.link_quality import loss_text, round_trip_text
-from core.types import PeerName
+from core.types import PeerName, duration_text
 from core.views.why.evidence import Evidence, Step, cited
+from core.views.why.outages import Outage, find_outages
 from crdt.fact import Origin
 
 LINKS_MAX = 50
 """The limit of connections that are shown; a full mesh may have hundreds."""
+OUTAGES_MAX, MAIN_OUTAGES_MAX = 50, 3
+"""The latest outages that are shown, and those of them that the short explanation has."""
 
 
 def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...]]:
@@ -24,7 +28,7 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
     name = peer if label == peer else f"{label} ({peer})"
     if peer == evidence.me:
         headline = f"{name} is this host"
-    elif evidence.past.reachable(peer):
+    elif evidence.has_route(peer):
         headline = f"{name} is reachable"
     else:
         headline = f"{name} is unreachable from this host"
@@ -32,6 +36,7 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
         *_route(evidence, peer),
         *_removed(evidence, peer),
         *_fenced(evidence, peer),
+        *_outages(evidence, peer),
         *_incarnations(evidence, peer),
         *_links(evidence, peer),
         *_owned(evidence, peer),
@@ -46,7 +51,10 @@ def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         yield Step(f"traffic to it is relayed through {evidence.of(hop)}", is_main=True)
     elif peer != evidence.me:
         yield Step("no route: there is no path of established links to it", is_main=True)
-    if hop is not None and (quality := evidence.links.get(hop)) is not None and quality.round_trip_us is not None:
+        if evidence.past.reachable(peer):
+            text = "control connections to it have not closed, but container traffic does not pass"
+            yield Step(text, depth=1, is_main=True)
+    if hop is not None and (quality := evidence.agent.links.get(hop)) is not None and quality.round_trip_us is not None:
         loss = "" if quality.loss is None else f", loss {loss_text(quality)}"
         text = f"link to {evidence.of(hop)}: round trip {round_trip_text(quality)}{loss}"
         yield Step(text, depth=1, is_main=True)
@@ -73,6 +81,33 @@ def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
             taker = evidence.of(fence.body.taker)
             text = f"{evidence.of(fence.peer)} accepts no new address ranges from it, because {taker} is removing it"
             yield Step(text, fence.heard_ms, fence.cited)
+
+
+def _outages(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
+    """Yield the periods without a route, the latest first."""
+    outages = find_outages(evidence.history(), evidence.me, peer)[::-1]
+    # The history follows the facts with a short delay, so an outage may have just ended.
+    now_ms = None if evidence.has_route(peer) else evidence.past.context.at.wall_ms
+    for index, outage in enumerate(outages[:OUTAGES_MAX]):
+        yield replace(_outage_step(outage, now_ms), is_main=index < MAIN_OUTAGES_MAX)
+    if earlier := len(outages[OUTAGES_MAX:]):
+        yield Step(f"earlier outages in the history: {earlier}")
+
+
+def _outage_step(outage: Outage, now_ms: int | None) -> Step:
+    """Describe an outage. `now_ms` is None if there is a route now."""
+    is_current = outage.end_ms is None and now_ms is not None
+    end_ms = now_ms if is_current else outage.end_ms
+    if outage.start_ms is None:
+        if is_current:
+            return Step("the current outage began before this host's history")
+        return Step("an outage that began before this host's history ended", end_ms or 0)
+    if end_ms is None or end_ms < outage.start_ms:
+        # The latter means that the clock was set back.
+        return Step(f"{'the current' if is_current else 'an'} outage of unknown length began", outage.start_ms)
+    length = duration_text(end_ms - outage.start_ms)
+    text = f"the current outage, {length} so far, began" if is_current else f"an outage of {length} began"
+    return Step(text, outage.start_ms)
 
 
 def _incarnations(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
@@ -108,11 +143,9 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         text = f"{evidence.of(fact.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
         steps.append(Step(text, fact.heard_ms, fact.cited))
     yield from steps[:LINKS_MAX]
-    losses = list(evidence.deletions(lambda key: key == link_key(peer)))
-    for deletion in losses:
+    for deletion in evidence.deletions(lambda key: key == link_key(peer)):
         text = f"{evidence.of(deletion.origin.peer)} lost its connection to it"
-        is_main = deletion is losses[-1] and peer != evidence.me and not evidence.past.reachable(peer)
-        yield Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1, is_main)
+        yield Step(text, deletion.at_ms, cited(deletion.origin, deletion.fact.seq), 1)
     if evidence.history_error:
         yield Step(f"earlier events are unknown: {evidence.history_error}", depth=1)
 

@@ -32,7 +32,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
         return f"service {name} was removed", (last_change, *_earlier(evidence, newest, revisions))
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
-    answering = f"healthy endpoints: {len(endpoints)}"
+    answering = f"healthy endpoints: {sum(evidence.has_route(fact.peer) for fact in endpoints)}"
     subject = f"service {name} on the network {record.network}" if record.network else f"service {name}"
     headline = f"{subject}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
     text = f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}"
@@ -41,7 +41,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
         last_change,
         *_projects(record),
         *_joined(evidence, record),
-        *endpoints,
+        *(_endpoint_step(evidence, fact) for fact in endpoints),
         *_earlier(evidence, newest, revisions),
     )
 
@@ -73,14 +73,21 @@ def _joined(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
             yield Step(f"{host} has the address {body.address} in {body.network}", depth=1)
 
 
-def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
+def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[ParsedFact[EndpointRecord]]:
     for fact in evidence.live(EndpointRecord):
         body = fact.body
         is_of_service = (body.service, body.network) == (record.name, record.network)
         if is_of_service and body.target in (*record.targets, *record.former):
-            endpoint = f"{address_text(Address(body.address))} port {body.port}"
-            text = f"{evidence.of(fact.peer)} reports {endpoint} as a healthy endpoint for {body.target}"
-            yield Step(text, body.at_ms, fact.cited, 1, is_main=True)
+            yield fact
+
+
+def _endpoint_step(evidence: Evidence, fact: ParsedFact[EndpointRecord]) -> Step:
+    body, host = fact.body, evidence.of(fact.peer)
+    endpoint = f"{address_text(Address(body.address))} port {body.port}"
+    text = f"{host} reports {endpoint} as a healthy endpoint for {body.target}"
+    if not evidence.has_route(fact.peer):
+        text = f"{host} is unreachable from this host, so its endpoint {endpoint} is not used; it was reported"
+    return Step(text, body.at_ms, fact.cited, 1, is_main=True)
 
 
 def _earlier(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.http.history_text import QueryError, UnknownSection, at, why, why_json, why_text
+from adapters.agent.http.history_text import QueryError, UnknownSection, at, why, why_brief, why_json, why_text
 from adapters.agent.storage.history import History
 from adapters.command import history
 from adapters.command.common import UsageError
@@ -24,6 +24,7 @@ from core.facts.types import (
     AttachmentRecord,
     HomeRecord,
     LinkRecord,
+    NameRecord,
     PeerRecord,
     SeedAccepted,
     ServiceRecord,
@@ -34,6 +35,7 @@ from core.facts.types import (
 from core.ipam.address_range import universe_of
 from core.ipam.ring.ring_membership import ring_id_of
 from core.types import PeerName, Ticket, address_of
+from core.views.why.evidence import LiveState
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
 
@@ -281,3 +283,54 @@ def test_at_and_why_read_the_history_file_if_no_agent_is_running(path: Path, mon
         "10.32.0.7 is not in use",
         "  ann released it from web at 2023-11-14 22:14:10 UTC",
     ]
+
+
+def link_to(peer: PeerName, *, is_up: bool = True) -> Change:
+    return put(link_key(peer), LinkRecord("192.0.2.2:6783", True, is_up, "sleeve" if is_up else ""))
+
+
+def connected_pair(path: Path) -> HistoryWriter:
+    """Return the history of `ann`, which is connected to `bob`, the host of the name `mail`."""
+    writer = HistoryWriter(path)
+    writer.write(1, ME, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)), link_to(OTHER))
+    mail = NameRecord("c", "mail.weave.local.", ADDRESS, -1, reason_of("dns-add"), DAY_MS)
+    bob = put(peer_key(), PeerRecord("bob", "0.1.0", 6783, 0))
+    writer.write(2, OTHER, bob, link_to(ME), put(f"dns/mail.weave.local./c/{ADDRESS:x}", mail))
+    return writer
+
+
+def test_why_lists_outages_with_their_start_and_length(tmp_path: Path) -> None:
+    writer = connected_pair(tmp_path / "history.db")
+    # The clock is set back during the second outage.
+    for second, is_up in ((40, False), (57, True), (160, False), (130, True), (3_400, False)):
+        writer.write(second, ME, link_to(OTHER, is_up=is_up))
+    writer.write(3_455, ME, gone(link_key(OTHER), LinkRecord))
+    assert why_brief(why(CONFIG, writer.path, NOW_MS, writer.streams(), "bob")).splitlines()[2:5] == [
+        "  the current outage, 3 min 20 s so far, began at 2023-11-14 23:10:00 UTC",
+        "  an outage of unknown length began at 2023-11-14 22:16:00 UTC",
+        "  an outage of 17 s began at 2023-11-14 22:14:00 UTC",
+    ]
+
+
+def test_why_does_not_date_an_outage_that_is_older_than_the_history(tmp_path: Path) -> None:
+    writer = connected_pair(tmp_path / "deleted.db")
+    writer.write(40, ME, link_to(OTHER, is_up=False))
+    writer.history = History(path := tmp_path / "history.db", writer.streams, size_max=1 << 20)
+    writer.history.begin({}, DAY_MS + 100_000)
+    assert "the current outage began before this host's history" in why_text(why(CONFIG, path, NOW_MS, None, "bob"))
+    writer.write(160, ME, link_to(OTHER))
+    text = why_brief(why(CONFIG, path, NOW_MS, None, "bob"))
+    assert "an outage that began before this host's history ended at 2023-11-14 22:16:00 UTC" in text
+
+
+def test_why_and_at_follow_the_data_path_while_the_control_connection_is_open(tmp_path: Path) -> None:
+    writer = connected_pair(tmp_path / "history.db")
+    writer.write(40, ME, link_to(OTHER, is_up=False))
+
+    def headline(what: str, *served: PeerName) -> str:
+        return why(CONFIG, None, NOW_MS, writer.streams(), what, agent=LiveState(served=frozenset(served))).headline
+
+    assert headline("bob") == f"bob ({OTHER}) is unreachable from this host"
+    assert headline("mail") == "mail.weave.local. resolves to no address; 1 withheld"
+    assert headline("mail", OTHER) == "mail.weave.local. resolves to 10.32.0.7", "during the hold-down"
+    assert ["withheld" in query_at(writer.path, second, "status", "dns") for second in (30, 50)] == [False, True]

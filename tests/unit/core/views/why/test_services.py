@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.facts.keys import endpoint_key, joined_key, service_key
+from core.facts.keys import endpoint_key, joined_key, link_key, service_key
 from core.facts.types import (
     EndpointRecord,
     JoinedRecord,
+    LinkRecord,
     ServiceRecord,
 )
 from core.types import address_of
@@ -57,3 +58,16 @@ def test_service_on_a_named_network_is_explained_with_its_project_and_the_hosts_
         "  h2 has the address 10.61.220.16/22 in proxy",
         "  h3 cannot join the network: all slots are in use",
     ]
+
+
+def test_endpoint_on_a_host_without_a_route_does_not_count(cluster: Cluster) -> None:
+    h1, h2, h3 = cluster.hosts
+    address = address_of("10.32.0.7")
+    write(h1, service_key("web"), ServiceRecord("web", 1, "export", "tcp", 80, (), ("app:80",), (), "tcp", MINUTE_MS))
+    write(h3, endpoint_key("web", "app:80", address, 80), EndpointRecord("web", "app:80", address, 24, 80, MINUTE_MS))
+    for host in (h1, h2):
+        write(host, link_key(h3.name), LinkRecord("10.0.0.1:6783", True, False, ""))
+    cluster.settle()
+    explanation = why(h1, "web")
+    assert explanation.headline.endswith("healthy endpoints: 0")
+    assert "  h3 is unreachable from this host, so its endpoint 10.32.0.7 port 80 is not used" in lines(explanation)[1]
