@@ -17,6 +17,7 @@ from core.ipam.status import IpamStatus
 from core.kernel.reconciler import FailingOperation
 from core.membership.lock.status import MembershipStatus
 from core.mesh.status import MeshStatus
+from core.mesh.transports.path_changes import PathCounts
 from core.policy.status import PolicyStatus
 from core.services.status import ServiceStatus
 from core.types import PeerName
@@ -60,6 +61,8 @@ class Status:
     """The `namespace/name` of all Kubernetes pods, by container ID."""
     membership: MembershipStatus | None = None
     """The network lock; None on a host without a key in a network that has never been locked."""
+    path_changes: Mapping[PeerName, PathCounts] = field(default_factory=dict)
+    """How often the path to each peer has changed."""
     server: DnsServerStatus | None = None
     """The status of the DNS server, which the I/O layer fills in."""
     link_quality: Mapping[PeerName, LinkQuality] = field(default_factory=dict)

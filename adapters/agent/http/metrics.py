@@ -63,6 +63,10 @@ PEER_METRICS = {
     "weave_link_loss_ratio": Definition("Share of round trips to a neighbour lost in the last five minutes.", PEER),
     "weave_peer_sent_bytes_total": Definition("Bytes of container traffic sent or relayed to a peer.", PEER),
     "weave_peer_received_bytes_total": Definition("Bytes of container traffic received from a peer.", PEER),
+    "weave_peer_path_changes_total": Definition(
+        "Number of times that the path to a peer was `lost`, `restored`, or `moved` to another transport or a relay.",
+        (*PEER, "change"),
+    ),
 }
 DATAPATH_METRICS = {
     "weave_datapath_drops_total": Definition("Frames dropped by the eBPF programs.", ("reason",)),
@@ -95,7 +99,8 @@ SECTIONS = (
     (
         "Peers",
         "A figure that is [unknown](../how-to/monitoring.md#link-quality) has no series. In a "
-        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours.",
+        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours, and path "
+        "changes only from a peer's first one.",
         PEER_METRICS,
     ),
     ("Datapath", "", DATAPATH_METRICS),
@@ -202,6 +207,9 @@ def _peer_samples(status: Status) -> Iterator[Sample]:
             sent, received = status.traffic[peer.peer]
             yield "weave_peer_sent_bytes_total", labels, sent
             yield "weave_peer_received_bytes_total", labels, received
+        if (counts := status.path_changes.get(peer.peer)) is not None:
+            for change, count in (("lost", counts.lost), ("restored", counts.restored), ("moved", counts.moved)):
+                yield "weave_peer_path_changes_total", (*labels, change), count
 
 
 def _datapath_samples(counters: Counters) -> Iterator[Sample]:

@@ -9,6 +9,7 @@ from core.health.diagnostic import warning
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
+from core.mesh.transports.path_changes import PathCounts
 from tests.unit.adapters.agent.http.sample_hosts import snapshot
 
 
@@ -49,3 +50,11 @@ def test_problems_are_counted_by_kind_and_warnings_are_no_alarms() -> None:
     lines = Metrics().text(replace(snapshot(), problems=tuple(problems)), problems, Counters()).decode().splitlines()
     assert 'weave_problems{check="containers",kind="container-unhealthy",level="warning"} 2' in lines
     assert "weave_alarms 0" in lines
+
+
+def test_path_changes_are_counted_by_peer_and_kind() -> None:
+    status = snapshot()
+    status = replace(status, path_changes={status.mesh.peers[-1].peer: PathCounts(lost=2, restored=1)})
+    lines = Metrics().text(status, (), Counters()).decode().splitlines()
+    samples = [line for line in lines if line.startswith("weave_peer_path_changes_total{")]
+    assert {line.split('"')[1]: line.split()[-1] for line in samples} == {"lost": "2", "restored": "1", "moved": "0"}
