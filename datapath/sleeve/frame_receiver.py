@@ -38,8 +38,8 @@ class ReceiverActions(Protocol):
     def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
         """Handle a control message from a neighbour."""
 
-    def connect(self, neighbour: Neighbour, remote: Address) -> None:
-        """Connect a neighbour's socket to another address."""
+    def connect(self, neighbour: Neighbour, remote: Address, local: str) -> None:
+        """Connect a new socket to a neighbour, from a local IP address or, if that is empty, from the route's."""
 
     def now_ms(self) -> int:
         """Return the time."""
@@ -64,14 +64,15 @@ class FrameReceiver:
         a different address. If `first` describes a batch that is already in the inbox, decode only that.
         """
         if first is not None and owner is not None:
-            self._decode_batches([first], owner.endpoint.remote)
+            self._decode_batches([first], owner.endpoint.remote, owner.endpoint.local)
             return
         inbox, at = self.decoder.inbox, 0
         batches: list[Series] = []
         remote: Address | None = None
+        local = ""
         for _ in range(RECEIVES_MAX):
             try:
-                size, spacing, remote = receive(source, inbox, at)
+                size, spacing, remote, local = receive(source, inbox, at)
             except BlockingIOError:
                 self._small_datagrams = SMALL_DATAGRAMS * (len(batches) == 1 and self._is_small(*batches[0]))
                 break
@@ -79,6 +80,8 @@ class FrameReceiver:
                 # This reports an ICMP error for a datagram that was sent earlier.
                 self._count(REFUSED)
                 continue
+            if owner is not None:
+                local = owner.endpoint.local
             if size == 0:
                 self._count(EMPTY)
                 continue
@@ -96,13 +99,13 @@ class FrameReceiver:
                 batches.append((at, size, spacing))
             at = self._next_offset(*batches[-1])
             if owner is None or at > IN_SIZE - RECEIVE_MAX:
-                self._decode_batches(batches, remote)
+                self._decode_batches(batches, remote, local)
                 at, batches = 0, []
                 if source.fileno() < 0:
                     # The neighbour has moved to another address or its tunnel was removed, so the socket is closed.
                     return
         if batches and remote is not None:
-            self._decode_batches(batches, remote)
+            self._decode_batches(batches, remote, local)
 
     @staticmethod
     def _next_offset(at: int, size: int, spacing: int) -> int:
@@ -116,7 +119,7 @@ class FrameReceiver:
         """Return whether this is a single PACK or CONTROL datagram."""
         return size == spacing and self.decoder.inbox.data[at] & KIND_MASK in (PACK, CONTROL)
 
-    def _decode_batches(self, batches: list[Series], remote: Address) -> None:
+    def _decode_batches(self, batches: list[Series], remote: Address, local: str) -> None:
         now_ms = self._worker.now_ms()
         for batch in batches:
             receiving = self.decoder.open(*batch)
@@ -126,9 +129,10 @@ class FrameReceiver:
             neighbour.record_traffic(now_ms)
             if receiving.replay.top > neighbour.newest:
                 neighbour.newest = receiving.replay.top
-                if remote != neighbour.endpoint.remote:
+                if neighbour.has_moved(remote, local):
                     self._count("changes of address")
-                    self._worker.connect(neighbour, remote)
+                    # The host that has dialled leaves its source address to the route, which may change.
+                    self._worker.connect(neighbour, remote, "" if neighbour.wanted.outbound else local)
 
     def deliver(self, parts: list[memoryview]) -> None:
         """Write one frame to the TAP. Raises: OSError when the TAP is gone."""

@@ -304,6 +304,17 @@ class Neighbour:
         for transport in (self._fast, self._sleeve, self._stream):
             transport.excuse(stalled_ms, now_ms)
 
+    def has_moved(self, remote: Address, local: str) -> bool:
+        """Return whether the newest datagram, which came from `remote` to the IP address `local`, needs a new socket.
+
+        A NAT or firewall accepts replies only from the address that was dialled, which need not be the source address
+        of our route. A source address that works is kept: the neighbour follows it, so if we also followed the
+        neighbour, datagrams that cross would make both ends alternate between two addresses.
+        """
+        if remote != self.endpoint.remote:
+            return True
+        return local != self.endpoint.local and not self.wanted.outbound and not self._sleeve.is_up
+
     def next_remote(self, now_ms: int) -> Address | None:
         """Return the address to connect a new socket to, if that is due.
 

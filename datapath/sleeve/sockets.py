@@ -2,7 +2,8 @@
 
 Each neighbouring host gets a connected socket (`Sockets`), so that the kernel demultiplexes its datagrams and reports
 the path MTU. Datagrams from any other address arrive on an unconnected socket, of which there is one per IP version.
-All sockets share one port through SO_REUSEPORT.
+All sockets share one port through SO_REUSEPORT. A host may have several addresses, so the unconnected sockets report
+the one at which each datagram has arrived, and a connected socket can be bound to it.
 
 Datagrams are never fragmented by IP; `pmtu.py` discovers how large they may be.
 """
@@ -29,10 +30,13 @@ _SO_SNDBUFFORCE, _SO_RCVBUFFORCE = 32, 33
 _SO_MEMINFO = 55
 _MEMINFO = struct.Struct("9I")
 """The last word counts dropped datagrams. Source: linux/sock_diag.h, SK_MEMINFO_DROPS."""
-ANCILLARY_SIZE = socket.CMSG_SPACE(4)
-"""The size of the control message with which UDP GRO reports the segment size."""
 _SEGMENT = struct.Struct("H")
 _GRO = struct.Struct("i")
+_IP_PKTINFO = 8
+_PKTINFO, _PKTINFO_IPV6 = struct.Struct("4x4s4x"), struct.Struct("16s4x")
+"""The local address in `struct in_pktinfo` and `struct in6_pktinfo`. Source: ip(7), ipv6(7)."""
+ANCILLARY_SIZE = socket.CMSG_SPACE(_GRO.size) + socket.CMSG_SPACE(_PKTINFO_IPV6.size)
+"""The size of the control messages that report the segment size of UDP GRO, and the local address."""
 _NO_OFFLOAD = (errno.EINVAL, errno.EIO, errno.EOPNOTSUPP)
 """Errors of a kernel or a path that does not support UDP segmentation offload."""
 Address = tuple[str, int]
@@ -65,6 +69,14 @@ def open_socket(host: str, port: int) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def report_local_addresses(sock: socket.socket) -> None:
+    """Make `receive` return the local address of each datagram on a socket. Raises: OSError."""
+    if sock.family == socket.AF_INET6:
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+    else:
+        sock.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
 
 
 def unbound_socket(family: int) -> socket.socket:
@@ -115,20 +127,25 @@ def text_of(address: Address) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def receive(source: socket.socket, inbox: Buffer, at: int) -> tuple[int, int, Address]:
-    """Receive into the inbox from `at` on; return total size, spacing of the datagrams, and the sender's address.
+def receive(source: socket.socket, inbox: Buffer, at: int) -> tuple[int, int, Address, str]:
+    """Receive into the inbox from `at` on; return total size, spacing of the datagrams, the sender's address, and the
+    local IP address, which is empty without `report_local_addresses`.
 
     Raises: OSError, BlockingIOError when there is nothing.
     """
     size, ancillary, _, remote = source.recvmsg_into([inbox.view[at:]], ANCILLARY_SIZE)
-    spacing = size
+    spacing, local = size, ""
     for level, kind, data in ancillary:
         if level == _SOL_UDP and kind == _UDP_GRO:
             spacing = _GRO.unpack(data[: _GRO.size])[0]
+        elif level == socket.IPPROTO_IP and kind == _IP_PKTINFO:
+            local = socket.inet_ntop(socket.AF_INET, _PKTINFO.unpack(data)[0])
+        elif level == socket.IPPROTO_IPV6 and kind == socket.IPV6_PKTINFO:
+            local = socket.inet_ntop(socket.AF_INET6, _PKTINFO_IPV6.unpack(data)[0])
     if len(remote) > 2:
         host, port, _, zone = remote
         remote = (f"{host}%{zone}" if zone else host, port)
-    return size, spacing, remote
+    return size, spacing, remote, local
 
 
 def count_overruns(source: socket.socket) -> int:
@@ -145,20 +162,25 @@ class Sockets:
         self._has_segmentation = True
         self.remote = remote
         """The neighbour's address."""
+        self.local = ""
+        """The IP address of this host at which the socket receives."""
         self.socket: socket.socket | None = None
         """The socket that is connected to it; None while it cannot be reached."""
         self.errors = 0
         """The number of failed sends."""
 
-    def connect(self, remote: Address, unbound: socket.socket) -> socket.socket | None:
-        """Connect a new socket to an address and return it; None when there is no route."""
+    def connect(self, remote: Address, unbound: socket.socket, local: str = "") -> socket.socket | None:
+        """Connect a new socket to an address and return it; None when there is no route.
+
+        `local` is the source address. If it is empty, the socket uses the address that we listen on, or the route's.
+        """
         self.close()
         self.remote = remote
         self._has_segmentation = True
         try:
-            unbound.bind(local_address(unbound.family, self._host, self._port))
+            self._bind(unbound, local)
             unbound.connect(resolved(remote))
-            self.socket = unbound
+            self.socket, self.local = unbound, unbound.getsockname()[0]
         except OSError:
             unbound.close()
             self.errors += 1
@@ -166,7 +188,7 @@ class Sockets:
 
     def inherit(self, held: socket.socket, remote: Address) -> None:
         """Use a socket that is connected already."""
-        self.socket, self.remote = held, remote
+        self.socket, self.remote, self.local = held, remote, held.getsockname()[0]
 
     def send(self, encoder: Encoder, total: int, spacing: int) -> None:
         """Send a batch of datagrams of `spacing` bytes, of which the last may be shorter. Failed sends are counted, and
@@ -215,6 +237,14 @@ class Sockets:
         if self.socket is not None:
             self.socket.close()
             self.socket = None
+
+    def _bind(self, unbound: socket.socket, local: str) -> None:
+        """Bind a socket to our port. Raises: OSError."""
+        try:
+            unbound.bind(local_address(unbound.family, local or self._host, self._port))
+        except OSError:
+            # The address has just been removed, or it is link-local, in which case the route selects it anyway.
+            unbound.bind(local_address(unbound.family, self._host, self._port))
 
     def _send_each(self, encoder: Encoder, start: int, stop: int, spacing: int) -> None:
         assert self.socket is not None, "the socket must be open"

@@ -51,7 +51,7 @@ from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM, Neighbour
 from datapath.sleeve.ordinary_frames import NativeForwarder, load
 from datapath.sleeve.probes import packet_format
 from datapath.sleeve.probes.traffic_detection import usage_of
-from datapath.sleeve.sockets import Address, count_overruns, open_unconnected, text_of
+from datapath.sleeve.sockets import Address, count_overruns, open_unconnected, report_local_addresses, text_of
 from datapath.sleeve.spare_sockets import SpareSockets
 from datapath.sleeve.stream import Stream
 from datapath.sleeve.streams import Streams
@@ -85,7 +85,7 @@ class Worker:
         self._host, self._port = config.host, config.port
         self._usage = usage_of(config.tap)
         self._spares = SpareSockets(self._send_to_agent)
-        self._awaiting_socket: dict[Neighbour, Address] = {}
+        self._awaiting_socket: dict[Neighbour, tuple[Address, str]] = {}
         previous = handover.take_over(directory)
         if previous is not None and previous.place != config:
             previous.close()
@@ -123,7 +123,9 @@ class Worker:
             )
         for fd in (self._tap, *(sock.fileno() for sock in (control, *self._unconnected, self._listener))):
             self._poll.register(fd, select.EPOLLIN)
-        self._sockets.update((sock.fileno(), (sock, None)) for sock in self._unconnected)
+        for sock in self._unconnected:
+            report_local_addresses(sock)
+            self._sockets[sock.fileno()] = (sock, None)
         for tunnel in () if previous is None else previous.tunnels:
             self._resume_tunnel(tunnel)
 
@@ -295,8 +297,8 @@ class Worker:
                 # This process has reached its open file limit. It repeats the request with the next heartbeat.
                 return
             self._spares.add(FD.unpack(ancillary[0][2])[0])
-            for neighbour, remote in tuple(self._awaiting_socket.items()):
-                self.connect(neighbour, remote)
+            for neighbour, (remote, local) in tuple(self._awaiting_socket.items()):
+                self.connect(neighbour, remote, local)
         elif isinstance(message, ReportQuality):
             if ancillary:
                 self._report_quality(socket.socket(fileno=FD.unpack(ancillary[0][2])[0]))
@@ -400,13 +402,13 @@ class Worker:
             self._streams.inherit(state.stream, neighbour, state.stream_buffers, now_ms)
         handover.restore(neighbour, path, now_ms, self)
 
-    def connect(self, neighbour: Neighbour, remote: Address) -> None:
+    def connect(self, neighbour: Neighbour, remote: Address, local: str = "") -> None:
         unbound = self._spares.take(remote[0])
         if unbound is None:
-            self._awaiting_socket[neighbour] = remote
+            self._awaiting_socket[neighbour] = (remote, local)
             return
         self._forget_socket(neighbour)
-        if neighbour.endpoint.connect(remote, unbound) is not None:
+        if neighbour.endpoint.connect(remote, unbound, local) is not None:
             self._watch_socket(neighbour)
 
     def _watch_socket(self, neighbour: Neighbour) -> None:

@@ -23,7 +23,7 @@ class FakeWorker:
     def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
         raise AssertionError("unexpected control message")
 
-    def connect(self, neighbour: Neighbour, remote: Address) -> None:
+    def connect(self, neighbour: Neighbour, remote: Address, local: str) -> None:
         self.connected.append(remote)
 
     def now_ms(self) -> int:

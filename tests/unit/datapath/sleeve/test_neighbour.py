@@ -19,6 +19,7 @@ from datapath.sleeve.neighbour import (
     STREAM_AFTER_MS,
     STREAM_AGAIN_MS,
     STREAM_LINGER_MS,
+    Neighbour,
 )
 from datapath.sleeve.probes import packet_format
 from datapath.sleeve.sockets import text_of
@@ -102,6 +103,20 @@ def test_fastdp_down_reason_names_a_nat_and_its_address() -> None:
     world.run(5_000)
     assert "203.0.113.9" in world.why(1)
     assert "NAT" in world.why(1)
+
+
+def test_only_an_acceptor_whose_replies_are_lost_changes_its_source_address() -> None:
+    world = World()
+    dialler, acceptor = (end.me for end in world.ends)
+
+    def follows(neighbour: Neighbour) -> bool:
+        return neighbour.has_moved(neighbour.endpoint.remote, "192.0.2.7")
+
+    world.run(5_000, lambda number, *_: number == 0)
+    assert (follows(dialler), follows(acceptor)) == (False, True)
+    world.run(5_000)
+    assert not follows(acceptor), "the two ends would chase each other"
+    assert acceptor.has_moved(("198.18.0.1", 20_000), "192.0.2.7")
 
 
 def test_a_replayed_probe_is_ignored() -> None:

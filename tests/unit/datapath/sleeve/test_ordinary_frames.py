@@ -175,7 +175,7 @@ def test_coalesced_tcp_packets_segment_back_into_the_originals(
         if is_by_python:
             # A neighbour without the C code, or with an older version, must be able to decode the datagrams.
             while receiver.is_readable(receiver.udp):
-                size, spacing, _ = receive(receiver.udp, receiver.decoder.inbox, 0)
+                size, spacing, _, _ = receive(receiver.udp, receiver.decoder.inbox, 0)
                 receiver.decoder.open(0, size, spacing)
             received = receiver.frames[:]
             receiver.frames.clear()

@@ -13,8 +13,10 @@ from datapath.sleeve.sockets import (
     Sockets,
     count_overruns,
     family_of,
+    open_socket,
     open_unconnected,
     receive,
+    report_local_addresses,
     text_of,
     unbound_socket,
 )
@@ -83,6 +85,30 @@ def test_worker_bound_to_an_ipv4_address_can_still_connect_over_ipv6() -> None:
     assert other.connect(("::1", port), unbound_socket(socket.AF_INET6)) is not None
     other.close()
     sock.close()
+
+
+@pytest.mark.parametrize("dialled", ["127.0.0.7", "::1"])
+@NEEDS_PRIVILEGES
+def test_unconnected_socket_reports_the_local_address_of_a_datagram(dialled: str) -> None:
+    port, family = free_port(), family_of(dialled)
+    with (
+        open_socket("::" if ":" in dialled else "0.0.0.0", port) as listener,
+        socket.socket(family, socket.SOCK_DGRAM) as client,
+    ):
+        report_local_addresses(listener)
+        listener.settimeout(5)
+        client.sendto(b"hello", (dialled, port))
+        assert receive(listener, Buffer(2_048), 0)[3] == dialled
+
+
+@pytest.mark.parametrize(("local", "source"), [("127.0.0.7", "127.0.0.7"), ("192.0.2.7", "127.0.0.1")])
+@NEEDS_PRIVILEGES
+def test_socket_sends_from_the_given_address_unless_the_host_has_lost_it(local: str, source: str) -> None:
+    remote = ("127.0.0.1", free_port())
+    endpoint = Sockets("", free_port(), remote)
+    assert endpoint.connect(remote, unbound_socket(socket.AF_INET), local) is not None
+    assert endpoint.local == source
+    endpoint.close()
 
 
 @NEEDS_PRIVILEGES
