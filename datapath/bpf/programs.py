@@ -59,7 +59,7 @@ HOME = struct.Struct("<II6s2x")
 DNS_SERVER = struct.Struct("<24sI4s")
 """`struct home`, with the field `names` in the middle."""
 TRAFFIC = struct.Struct("<QQQQ")
-"""`struct traffic`: packets and bytes sent, packets and bytes received. The map is per-CPU."""
+"""`struct traffic`: packets, bytes and large frames sent, and bytes received. The map is per-CPU."""
 TREE_SIZE = TREE.size + NEIGHBOUR.size * CHILDREN_MAX
 MEMBERSHIPS_MAX = 64
 """The maximum number of subnets per interface. It must match the C source."""

@@ -87,6 +87,8 @@
 // other programs on this host. The mark stays when the packet is encapsulated, and only a network administrator can set it.
 #define OURS 0x10000000
 #define IP_DF 0x4000
+// Frames of up to this size fit into 576 bytes on every transport, so they do not depend on the path MTU.
+#define SMALL_FRAME_MAX 464
 // Size of the tunnel key without the local address. Every kernel since 5.10 accepts it, although the struct has grown.
 #define KEY_SIZE 28
 
@@ -110,7 +112,7 @@ struct ends { struct address remote; struct address local; };
 struct subnet { struct address base; struct address mask; };
 struct membership { __u32 count; __u32 is_open; struct subnet subnets[MEMBERSHIPS_MAX]; };
 struct prefix { __u32 bits; __u32 words[4]; };
-struct traffic { __u64 sent_packets; __u64 sent_bytes; __u64 received_packets; __u64 received_bytes; };
+struct traffic { __u64 sent_packets; __u64 sent_bytes; __u64 sent_large; __u64 received_bytes; };
 
 struct map { __u32 type; __u32 key_size; __u32 value_size; __u32 max_entries; __u32 flags; };
 #define MAP(name, kind, key, value, max, flag) \
@@ -149,7 +151,7 @@ static __always_inline int drop(__u32 why)
 }
 
 // Count the bytes of a frame by its target, for statistics, and its packets by the next hop, whose path is then probed more often.
-// The next hop of a broadcast is 0.
+// After a large frame, the probes also check the path MTU. The next hop of a broadcast is 0.
 static __always_inline void count_sent(struct __sk_buff *skb, __u32 target, __u32 via)
 {
 	struct traffic *traffic = bpf_map_lookup_elem(&stats, &target);
@@ -157,8 +159,11 @@ static __always_inline void count_sent(struct __sk_buff *skb, __u32 target, __u3
 		traffic->sent_bytes += skb->len;
 	if (via != target)
 		traffic = bpf_map_lookup_elem(&stats, &via);
-	if (traffic)
-		traffic->sent_packets += skb->gso_segs ? skb->gso_segs : 1;
+	if (!traffic)
+		return;
+	traffic->sent_packets += skb->gso_segs ? skb->gso_segs : 1;
+	if (skb->len > SMALL_FRAME_MAX)
+		traffic->sent_large++;
 }
 
 // Count the copy of a broadcast for one child. `flood` counts the packet.
@@ -172,10 +177,8 @@ static __always_inline void count_copy(struct __sk_buff *skb, __u32 child)
 static __always_inline void count_received(struct __sk_buff *skb, __u32 peer)
 {
 	struct traffic *traffic = bpf_map_lookup_elem(&stats, &peer);
-	if (traffic) {
-		traffic->received_packets += skb->gso_segs ? skb->gso_segs : 1;
+	if (traffic)
 		traffic->received_bytes += skb->len;
-	}
 }
 
 // Read bytes of a packet; return a negative value if it is too short. With constant `at` and `size`, this avoids a

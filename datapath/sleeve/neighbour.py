@@ -36,6 +36,7 @@ from datapath.sleeve.decoder import ReceiveState
 from datapath.sleeve.encoder import CAPACITY_MAX, LENGTH, SendState
 from datapath.sleeve.pmtu import PathMtu
 from datapath.sleeve.probes import packet_format
+from datapath.sleeve.probes.full_size import FullSizeCheck
 from datapath.sleeve.probes.packet_format import FastProbe
 from datapath.sleeve.sockets import Address, Sockets, text_of
 from datapath.sleeve.stream import Stream
@@ -47,13 +48,14 @@ READ_MTU_MS = 1_000
 RECONNECT_MS = 5_000
 """A neighbour that is silent for this long is tried with a new socket, because its address or ours may have changed."""
 SMALL_EVERY = 4
-"""While full-size probes are lost, a small one accompanies every fourth, to detect an MTU problem. When nothing has got
-through for a long time, probes are small, and a full-size one accompanies every fourth."""
-FULL_SIZE_EVERY = 4
-"""On a path that is up and unused, only every fourth probe has full size. If that one is lost, all do."""
+"""While full-size probes are lost, a small one accompanies every fourth, to detect an MTU problem. When the path has
+been down for a long time, all probes are small, and full-size ones accompany them only while they get through."""
+NOTIFY_MS = 750
+"""For this long after the fast datapath has failed, small probes report that to the neighbour. It may have received
+small probes until then, and would otherwise need a timeout of its own to detect an MTU black hole."""
 SMALL_SILENT_MS = 6_000
 """Small probes count as lost if none arrives for this long. They are sent once a second, or every two seconds when
-nothing else is received."""
+the path has been down for a long time."""
 NEWEST_MS = 2_000
 """Time between reports of the highest counter received. Datagrams newer than the last report could be replayed once to
 a worker that starts after this one."""
@@ -66,7 +68,7 @@ STREAM_FIRST_MS = 2_500
 STREAM_AFTER_MS = 500
 """The same after UDP has stopped working. Noticing that has taken some seconds already."""
 STREAM_AGAIN_MS = 6_000
-"""The delay before an unanswered stream request is repeated; longer than it may take to confirm a stream."""
+"""The delay before an unanswered stream request is repeated; longer than `streams.AUTH_TIMEOUT_MS`."""
 STREAM_RETRY_MS = 2_000
 """The delay before the next request after a stream has failed or closed. The other worker may just be restarting."""
 STREAM_LINGER_MS = 30_000
@@ -137,6 +139,8 @@ class Neighbour:
         self._created_ms = now_ms
         self._sleeve = Liveness(now_ms, HEARD_AGAIN_LAST)
         self._fast = Liveness(now_ms)
+        self._full_size = FullSizeCheck(now_ms)
+        self._notify_until_ms = now_ms
         self.stream: Stream | None = None
         """The TCP stream; carries frames while no UDP gets through."""
         self._stream = Liveness(now_ms)
@@ -165,6 +169,10 @@ class Neighbour:
         """Size in bytes of the largest IP packet that fits into one datagram of the sleeve."""
         return self.sending.room - LENGTH.size - frame.L3_AT
 
+    def is_mtu_settled(self, now_ms: int) -> bool:
+        """Return whether `mtu` is the result of path MTU discovery, and not an interim or outdated size."""
+        return self._pmtu.is_settled(now_ms)
+
     def quality(self) -> LinkQuality:
         """Return the measurements of the transport that carries frames."""
         if self._fast.is_up or self._sleeve.is_up:
@@ -181,10 +189,16 @@ class Neighbour:
             self._reported.pop(FASTDP, None)
         return (before.address, before.port) != (wanted.address, wanted.port)
 
-    def record_usage(self, now_ms: int, *, is_used: bool) -> None:
-        """Record whether frames go to this neighbour. A new neighbour counts as used until it is marked idle. After
-        the last frame, the path is still watched until a probe has proved that it works."""
+    def record_usage(self, now_ms: int, *, is_used: bool, has_large_frames: bool) -> None:
+        """Record whether frames go to this neighbour, and whether any since the last call may exceed a path's MTU.
+
+        A new neighbour counts as used until it is marked idle. After the last frame, the path is still watched until a
+        probe has proved that it works.
+        """
         if is_used:
+            if has_large_frames:
+                self._full_size.doubt()
+            self._pmtu.record_traffic(now_ms, has_large_frames=has_large_frames)
             self._used_ms = now_ms
             self.due_ms = self.due_ms if self.is_used else now_ms
             self.is_used = True
@@ -250,15 +264,18 @@ class Neighbour:
             return False
         self._fast_in = probe.counter + 1
         self._fast_source = source
-        self._is_small_heard = bool(probe.flags & packet_format.HEARS_SMALL)
+        was_small_heard, self._is_small_heard = self._is_small_heard, bool(probe.flags & packet_format.HEARS_SMALL)
         if source != _ip(self.wanted.address).packed:
             return True
         if probe.flags & packet_format.IS_FULL:
             self._measure(FASTDP, probe.stamp)
-            # The neighbour decides how large such a probe must be, whatever our MTU is.
-            self._take_probe(self._fast, probe.flags, probe.pause_ms, now_ms)
+            if probe.stamp is not None:
+                self._full_size.echoed(probe.stamp.echo)
+            # A substitute keeps a path up, but cannot restore it. The neighbour's MTU decides what full size is.
+            if self._fast.hears or probe.size > packet_format.SMALL_SIZE:
+                self._take_probe(self._fast, probe.flags, probe.pause_ms, now_ms)
             return True
-        if not self._hears_small(now_ms):
+        if not self._hears_small(now_ms) or self._is_small_heard != was_small_heard:
             # The path may work again, so probe it at once.
             self._fast.due_ms = self.due_ms = now_ms
         self._small_heard_ms = now_ms
@@ -296,7 +313,8 @@ class Neighbour:
                 due_ms = now_ms
         if self.is_used or not (self._sleeve.is_up or self._fast.is_up):
             due_ms = min(due_ms, now_ms + BUSY_TICK_MS)
-        self.due_ms = due_ms if self._pmtu.due_ms is None else min(due_ms, self._pmtu.due_ms)
+        mtu_due_ms = self._pmtu.due_ms if self._sleeve.is_up else None
+        self.due_ms = due_ms if mtu_due_ms is None else min(due_ms, mtu_due_ms)
         return self.due_ms
 
     def excuse(self, stalled_ms: int, now_ms: int) -> None:
@@ -345,7 +363,7 @@ class Neighbour:
         elif not self._sleeve.is_late:
             self._sleeve.set_pace(RESTING, now_ms)
         self._stream.set_pace(PATIENT if self._stream.is_up else WATCHED, now_ms)
-        self._pmtu.rest(now_ms, is_resting=is_fast or not self.is_used)
+        self._pmtu.is_standby = is_fast
 
     def _take_probe(self, transport: Liveness, flags: int, pause_ms: int, now_ms: int) -> None:
         """Process a probe's contents, and schedule an early tick if the state has changed."""
@@ -408,25 +426,44 @@ class Neighbour:
         self.sending.capacity = CAPACITY_MAX if self.by_stream else self._pmtu.size
 
     def _probe_fast(self, now_ms: int, worker: WorkerActions) -> None:
-        fast, hears_small = self._fast, self._hears_small(now_ms)
-        flags = _flags(fast) | packet_format.HEARS_SMALL * hears_small
-        is_turn = self._probes % SMALL_EVERY == 0
-        self._probes += 1
-        # While nothing gets through, a small probe is enough to detect recovery.
-        is_unusable = fast.is_idle and not hears_small and self._sleeve.announces_pace
-        if fast.is_resting and self._probes % FULL_SIZE_EVERY:
-            self._send_fast(flags | packet_format.IS_FULL, packet_format.SMALL_SIZE, worker)
-        elif is_turn or not is_unusable:
-            self._send_fast(flags | packet_format.IS_FULL, self.wanted.mtu, worker)
-        if is_unusable or (is_turn and not fast.is_up):
-            self._send_fast(flags, packet_format.SMALL_SIZE, worker)
+        fast = self._fast
+        flags = _flags(fast) | packet_format.HEARS_SMALL * self._hears_small(now_ms)
+        if fast.is_up:
+            self._notify_until_ms = now_ms + NOTIFY_MS
+            # While the neighbour's probes are late, ours must not convince it that the path works at any size.
+            is_full = fast.is_late or self._full_size.is_due(now_ms, is_resting=fast.is_resting)
+            self._send_liveness_probe(flags, now_ms, worker, is_full=is_full)
+        else:
+            self._probe_failed_fast(flags, now_ms, worker)
         fast.sent(now_ms)
 
-    def _send_fast(self, flags: int, size: int, worker: WorkerActions) -> None:
+    def _probe_failed_fast(self, flags: int, now_ms: int, worker: WorkerActions) -> None:
+        """Probe the fast datapath while it is down: at full size to restore it, and at small size to find the cause."""
+        is_turn = self._probes % SMALL_EVERY == 0
+        self._probes += 1
+        self._full_size.doubt()
+        # While not even small probes pass in both directions, as behind a NAT, they are enough to detect recovery.
+        is_blocked = not (self._hears_small(now_ms) and self._is_small_heard)
+        is_idle = self._fast.is_idle and (self._sleeve.announces_pace or self._stream.announces_pace)
+        if not (is_idle and is_blocked):
+            self._send_liveness_probe(flags, now_ms, worker, is_full=True)
+        if not self._fast.hears and now_ms < self._notify_until_ms:
+            self._send_liveness_probe(flags, now_ms, worker, is_full=False)
+        if is_turn or is_idle:
+            self._send_fast(flags, packet_format.SMALL_SIZE, None, worker)
+
+    def _send_liveness_probe(self, flags: int, now_ms: int, worker: WorkerActions, *, is_full: bool) -> None:
+        """Send a full-size probe through VXLAN, or a small substitute for one."""
+        stamp = self._meters[FASTDP].stamp(now_us())
+        if is_full:
+            self._full_size.sent(stamp.number, now_ms)
+        size = self.wanted.mtu if is_full else packet_format.SMALL_SIZE
+        self._send_fast(flags | packet_format.IS_FULL, size, stamp, worker)
+
+    def _send_fast(self, flags: int, size: int, stamp: Stamp | None, worker: WorkerActions) -> None:
         address = _ip(self.wanted.address).packed
         # An IPv6 address is a part of the frame.
         size = max(size - len(address) * (len(address) == packet_format.IPV6_SIZE), packet_format.SMALL_SIZE)
-        stamp = self._meters[FASTDP].stamp(now_us()) if flags & packet_format.IS_FULL else None
         probe = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms, stamp)
         self._fast_out += 1
         worker.write_frame(packet_format.frame_to(address, packet_format.encode(probe, self._probe_keys[0])))
@@ -500,7 +537,7 @@ class Neighbour:
             return Problem.BEHIND_NAT, f"VXLAN comes from {_ip(self._fast_source)}, not from {host}: a NAT is between"
         if self._fast.hears and self._is_small_heard:
             return Problem.PATH_MTU, f"frames of {size} bytes do not get through to {host}, smaller ones do"
-        if self._fast.hears:
+        if self._fast.hears or (hears_small and not self._is_small_heard):
             return code, f"VXLAN arrives one way only: {host} does not receive ours ({blocked})"
         if hears_small:
             return Problem.PATH_MTU, f"frames of {size} bytes do not get through from {host}, smaller ones do"

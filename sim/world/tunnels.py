@@ -5,7 +5,8 @@ sends no probes. Instead, it checks whether the simulated network currently pass
 and reports a change to the agent after the time that real probes would take (`UP_US`, `DOWN_US`). A path that does not
 change causes no events.
 
-Not modelled: packet loss, which probes tolerate, and the probe format.
+Not modelled: packet loss, which probes tolerate, the probe format, and the sleeve's path MTU discovery. Every path
+counts as carrying large frames; on one without them, real probes detect an MTU black hole only after up to a minute.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads how many packets the kernel has sent to each neighbour (directly connected peer).
+"""Reads how many packets and large frames the kernel has sent to each neighbour (directly connected peer).
 
 The counters are in an eBPF map and cover all transports. `traffic_detection` reads them twice a second, so the requests
 and buffers are prepared in advance.
@@ -18,18 +18,28 @@ import errno
 import os
 import socket
 import struct
+from typing import NamedTuple
 
 from datapath.bpf import syscall, tc_filters
 
 TRAFFIC = "stats"
 """The name of the map."""
 _TRAFFIC_WORDS = 4
-"""The number of 8-byte fields in `struct traffic`. The map has one struct per CPU, whose first field counts sent
-packets."""
+"""The number of 8-byte fields in `struct traffic`. The map has one struct per CPU."""
+_PACKETS_AT, _LARGE_AT = 0, 2
+"""The indexes of the fields `sent_packets` and `sent_large`."""
 _LOOKUP = struct.Struct("<IIQQQ")
 """Arguments of bpf(2) for a look-up: the map, and the addresses of key and value."""
 _READ_ONLY = 8
 """BPF_F_RDONLY."""
+
+
+class Sent(NamedTuple):
+    """What the kernel has sent to one neighbour."""
+
+    packets: int
+    large_frames: int
+    """The frames that may exceed a path's MTU: those above `SMALL_FRAME_MAX` in the C source."""
 
 
 class Counters:
@@ -37,7 +47,7 @@ class Counters:
 
     def __init__(self, tap: str) -> None:
         self._map: int | None = None
-        # `sent_packets` reports that it is missing.
+        # `sent` reports that it is missing.
         with contextlib.suppress(OSError):
             self._map = _open_map(tap)
         self._short_ids: tuple[int, ...] = ()
@@ -46,8 +56,8 @@ class Counters:
         self._words_per_value = _TRAFFIC_WORDS * possible_cpus()
         self._values = (ctypes.c_uint64 * 0)()
 
-    def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
-        """Return the packet counter of each short ID; takes 10 µs each. Raises: OSError."""
+    def sent(self, short_ids: tuple[int, ...]) -> list[Sent]:
+        """Return the counters of each short ID; takes 10 µs each. Raises: OSError."""
         if self._map is None:
             raise OSError(errno.ENOENT, "the TAP device has no program with counters")
         if short_ids != self._short_ids:
@@ -55,7 +65,13 @@ class Counters:
         for lookup in self._lookups:
             syscall.call(syscall.MAP_LOOKUP, lookup)
         values, words = self._values, self._words_per_value
-        return [sum(values[at : at + words : _TRAFFIC_WORDS]) for at in range(0, len(values), words)]
+        return [
+            Sent(
+                sum(values[at + _PACKETS_AT : at + words : _TRAFFIC_WORDS]),
+                sum(values[at + _LARGE_AT : at + words : _TRAFFIC_WORDS]),
+            )
+            for at in range(0, len(values), words)
+        ]
 
     def _prepare(self, map_fd: int, short_ids: tuple[int, ...]) -> None:
         count, words = len(short_ids), self._words_per_value

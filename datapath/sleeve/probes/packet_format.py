@@ -31,7 +31,7 @@ from datapath.sleeve import frame
 
 HEARS, ASKS, IS_FULL, HEARS_SMALL, HAS_AES, ANSWERS = 1, 2, 4, 8, 16, 32
 """The probe flags, in order: the sender receives the other end's probes; it requests a reply; the probe has full size,
-or substitutes for one on an idle path; the sender receives small probes; it has fast AES; the probe is a reply."""
+or substitutes for one (`full_size`); the sender receives small probes; it has fast AES; the probe is a reply."""
 PROBE, SIZE, SIZE_ACK, STREAM_PROBE = 1, 2, 3, 4
 """The message types: a sleeve probe (its value is the flags), a path MTU probe, its acknowledgement, and a TCP stream
 probe (flags). The last has its own type, so that an attacker cannot replay captured sleeve datagrams to impersonate the

@@ -2,8 +2,8 @@
 
 The process that sends the probes (`datapath.sleeve.worker`) does not see traffic that the kernel forwards over VXLAN.
 It therefore calls `Usage.look` periodically, which reads the per-peer packet counters of the eBPF programs
-(`counters.py`) and marks a path as in use if its counter has increased. If the counters cannot be read, all paths count
-as in use.
+(`counters.py`) and marks a path as in use if its counter has increased. A second counter shows whether there were large
+frames, which need probes of the path MTU. If the counters cannot be read, all paths count as carrying large frames.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Protocol
 
 from datapath.sleeve.neighbour import Neighbour
-from datapath.sleeve.probes.counters import Counters
+from datapath.sleeve.probes.counters import Counters, Sent
 
 LOOK_MS = 500
 """Time between two checks. The failure of a path that was not in use before is noticed later by this time."""
@@ -32,8 +32,8 @@ more than the traffic that they protect."""
 class Kernel(Protocol):
     """The kernel's counters, as `datapath.sleeve.probes.counters.Counters` reads them."""
 
-    def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
-        """Return the packet counter of each short ID. Raises: OSError."""
+    def sent(self, short_ids: tuple[int, ...]) -> list[Sent]:
+        """Return the counters of each short ID. Raises: OSError."""
 
 
 class Usage:
@@ -41,7 +41,7 @@ class Usage:
 
     def __init__(self, kernel: Kernel) -> None:
         self._kernel = kernel
-        self._sent: dict[int, int] = {}
+        self._sent: dict[int, Sent] = {}
         self._used_ms: dict[int, deque[int]] = {}
         self._due_ms = 0
 
@@ -57,21 +57,30 @@ class Usage:
         # Align to the interval, so that probes sent after one check are due at another and need no extra wake-up.
         self._due_ms = now_ms - now_ms % LOOK_MS + LOOK_MS
         try:
-            self._read((BROADCAST, *neighbours), now_ms)
+            got_large_frames = self._read((BROADCAST, *neighbours), now_ms)
             are_all_used = self._is_used(BROADCAST, now_ms)
         except OSError:
             # Reading is not permitted here.
-            self._sent, are_all_used = {}, True
+            self._sent, are_all_used, got_large_frames = {}, True, {BROADCAST}
         for number, neighbour in neighbours.items():
-            neighbour.record_usage(now_ms, is_used=are_all_used or self._is_used(number, now_ms))
+            neighbour.record_usage(
+                now_ms,
+                is_used=are_all_used or self._is_used(number, now_ms),
+                has_large_frames=number in got_large_frames or BROADCAST in got_large_frames,
+            )
         return self._due_ms
 
-    def _read(self, short_ids: tuple[int, ...], now_ms: int) -> None:
-        """Record which counters have grown since the last check. Raises: OSError."""
-        before, self._sent = self._sent, dict(zip(short_ids, self._kernel.sent_packets(short_ids), strict=True))
-        for number, count in self._sent.items():
-            if count - before.get(number, count) >= (BROADCASTS_MIN if number == BROADCAST else 1):
+    def _read(self, short_ids: tuple[int, ...], now_ms: int) -> set[int]:
+        """Record which short IDs got frames since the last check; return those that got large ones. Raises: OSError."""
+        before, self._sent = self._sent, dict(zip(short_ids, self._kernel.sent(short_ids), strict=True))
+        got_large_frames = set()
+        for number, sent in self._sent.items():
+            earlier = before.get(number, sent)
+            if sent.packets - earlier.packets >= (BROADCASTS_MIN if number == BROADCAST else 1):
                 self._used_ms.setdefault(number, deque(maxlen=STEADY_LOOKS)).append(now_ms)
+            if sent.large_frames > earlier.large_frames:
+                got_large_frames.add(number)
+        return got_large_frames
 
     def _is_used(self, number: int, now_ms: int) -> bool:
         times_ms = self._used_ms.get(number)

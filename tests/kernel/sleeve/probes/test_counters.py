@@ -18,15 +18,15 @@ pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace
-def test_sent_packets_are_summed_over_all_cpus_for_each_neighbour(programs: Programs) -> None:
+def test_packets_and_large_frames_are_summed_over_all_cpus_for_each_neighbour(programs: Programs) -> None:
     attach_program(ETH0, tc_filters.INGRESS, "tap_in", programs.fds["tap_in"])
     counters, cpus, maps = Counters("eth0"), possible_cpus(), tc_filters.attached_maps(ETH0)
     for short_id, sent in ((5, 1), (4095, 10)):
         syscall.map_update(maps[TRAFFIC], struct.pack("<I", short_id), struct.pack("<4Q", sent, 700, 800, 900) * cpus)
     for fd in maps.values():
         os.close(fd)
-    assert counters.sent_packets((5, 6)) == [cpus, 0]
-    assert counters.sent_packets((4095, 6, 5)) == [10 * cpus, 0, cpus]
+    assert counters.sent((5, 6)) == [(cpus, 800 * cpus), (0, 0)]
+    assert [sent.packets for sent in counters.sent((4095, 6, 5))] == [10 * cpus, 0, cpus]
 
 
 @pytest.mark.parametrize("device", ["eth0", "missing"])
@@ -34,4 +34,4 @@ def test_sent_packets_are_summed_over_all_cpus_for_each_neighbour(programs: Prog
 def test_device_without_our_program_fails_the_read_but_not_the_start(device: str) -> None:
     counters = Counters(device)
     with pytest.raises(FileNotFoundError, match="no program with counters"):
-        counters.sent_packets((5,))
+        counters.sent((5,))

@@ -13,9 +13,11 @@ class FakeWorker:
     def __init__(self) -> None:
         self.untagged: list[bytes] = []
         self.connected: list[Address] = []
+        self.icmp_errors: list[bytes] = []
+        self.time_ms = 0
 
     def write_frame(self, data: bytes) -> None:
-        raise AssertionError("unexpected ICMP error for an oversized frame")
+        self.icmp_errors.append(data)
 
     def take_untagged(self, view: memoryview) -> None:
         self.untagged.append(bytes(view))
@@ -27,4 +29,4 @@ class FakeWorker:
         self.connected.append(remote)
 
     def now_ms(self) -> int:
-        return 0
+        return self.time_ms

@@ -319,10 +319,10 @@ def test_one_frame_on_an_idle_path_triggers_failure_detection_within_three_secon
         world.run(1_000, passes)
         before = world.sent[0]
         end = world.ends[0]
-        end.me.record_usage(world.now_ms, is_used=True)
+        end.me.record_usage(world.now_ms, is_used=True, has_large_frames=True)
         for _ in range(12):
             world.run(250, passes)
-            end.me.record_usage(world.now_ms, is_used=False)
+            end.me.record_usage(world.now_ms, is_used=False, has_large_frames=False)
         path = end.path(FASTDP)
         assert path is not None
         assert path.is_up == (passes(0, FASTDP, 1400) and passes(1, FASTDP, 1400))
@@ -367,8 +367,7 @@ def test_path_mtu_is_probed_again_once_traffic_uses_the_sleeve() -> None:
     assert [end.me.sending.capacity for end in world.ends] == [1472, 1472], (
         "an idle path sends nothing that reveals the lower MTU"
     )
-    for end in world.ends:
-        end.me.record_usage(world.now_ms, is_used=True)
+    world.is_busy = True
     world.run(15_000, no_vxlan)
     assert all(1200 < end.me.sending.capacity <= 1300 for end in world.ends)
 

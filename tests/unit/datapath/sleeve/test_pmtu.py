@@ -18,12 +18,17 @@ class Path:
         self.search = PathMtu(0)
         self.search.limit(first - 28, 0)
         self.sent: list[int] = []
+        self.has_large_frames = True
+        self.settled_sizes: set[int] = set()
+        """The sizes that containers may have been told."""
         self._acks: list[tuple[int, int]] = []
 
     def run(self, duration_ms: int) -> int:
         end = self.now_ms + duration_ms
         while self.now_ms < end:
             self.now_ms += 10
+            if self.now_ms % 500 == 0:
+                self.search.record_traffic(self.now_ms, has_large_frames=self.has_large_frames)
             size = self.search.tick(self.now_ms)
             if size is not None:
                 self.sent.append(size)
@@ -32,6 +37,8 @@ class Path:
             for due_ms, acked in [ack for ack in self._acks if ack[0] <= self.now_ms]:
                 self._acks.remove((due_ms, acked))
                 self.search.acked(acked, self.now_ms)
+            if self.search.is_settled(self.now_ms):
+                self.settled_sizes.add(self.search.size)
         return self.search.size
 
 
@@ -60,6 +67,44 @@ def test_mtu_decrease_is_detected_within_six_seconds_and_increase_within_a_minut
 def test_path_mtu_is_found_on_a_high_latency_path() -> None:
     path = Path(1000, delay_ms=600)
     assert path.run(90_000) == 968
+
+
+@pytest.mark.parametrize("round_trip_ms", [20, 700, 1_200, 2_000, 3_500])
+@pytest.mark.parametrize("mtu", [576, 1280, 1420, 1452, 1492, 1500])
+def test_only_the_final_size_is_ever_settled(mtu: int, round_trip_ms: int) -> None:
+    path = Path(mtu, delay_ms=round_trip_ms)
+    path.run(70_000)
+    assert path.settled_sizes == {(mtu - 28) & ~7}
+
+
+def test_no_size_is_settled_before_the_kernel_has_reported_a_limit() -> None:
+    assert not PathMtu(0).is_settled(0)
+
+
+def test_no_interim_size_is_settled_when_the_path_changes() -> None:
+    path = Path(1500, delay_ms=1_200)
+    for path.mtu in (1500, 1400, 1452, 1500):
+        path.run(60_000)
+    assert path.settled_sizes == {1472, 1368, 1424}
+
+
+def test_an_old_result_is_checked_before_it_counts_as_settled_again() -> None:
+    path = Path(1400)
+    path.has_large_frames = False
+    path.run(100_000)
+    path.mtu, path.has_large_frames, path.settled_sizes = 1500, True, set()
+    path.run(1_000)
+    assert path.settled_sizes == {1472}
+
+
+@pytest.mark.parametrize("mtu", [1500, 1428])
+def test_small_frames_cause_one_probe_a_minute(mtu: int) -> None:
+    path = Path(mtu)
+    path.has_large_frames = False
+    path.run(20_000)
+    path.sent.clear()
+    path.run(300_000)
+    assert 4 <= len(path.sent) <= 5
 
 
 def test_random_loss_lowers_the_path_mtu_estimate_only_briefly() -> None:

@@ -2,30 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
 
 from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.probes.traffic_detection import BROADCAST, BROADCASTS_MIN, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
+from tests.unit.datapath.sleeve.neighbour_pair import FakeKernel
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET
-
-
-class FakeKernel:
-    """The packet counters of a host."""
-
-    def __init__(self) -> None:
-        self.sent = Counter[int]()
-        self.is_broken = False
-
-    def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
-        if self.is_broken:
-            raise PermissionError
-        return [self.sent[number] for number in short_ids]
-
-    def send(self, next_hop: int, count: int = 1) -> None:
-        self.sent[next_hop] += count
 
 
 class World:
