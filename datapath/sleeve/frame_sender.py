@@ -137,9 +137,14 @@ class FrameSender:
             self._send_large(neighbour, view)
 
     def _send_large(self, neighbour: Neighbour, view: memoryview) -> None:
-        """Fragment a frame that needs several datagrams, or reply with ICMP "packet too big" if that is not allowed."""
+        """Fragment a frame that needs several datagrams, or reply with ICMP "packet too big" if that is not allowed.
+
+        While the search for the path MTU goes on, all frames are fragmented, because their sender would remember an
+        interim size. The next hop reassembles them, so the containers do not notice.
+        """
         is_tcp = frame.gso(view) in (frame.GSO_TCPV4, frame.GSO_TCPV6)
-        if not is_tcp and icmp.must_not_fragment(view, neighbour.mtu):
+        is_refusable = not is_tcp and neighbour.is_mtu_settled(self._worker.now_ms())
+        if is_refusable and icmp.must_not_fragment(view, neighbour.mtu):
             self._reply_too_big(neighbour, view)
             return
         self._send(neighbour, *self._encoder.seal_fragments(neighbour.sending, len(view)))

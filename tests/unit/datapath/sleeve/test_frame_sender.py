@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
+from datapath.sleeve import frame
 from datapath.sleeve.frame_receiver import FrameReceiver
 from datapath.sleeve.frame_sender import FrameSender
+from datapath.sleeve.neighbour import SLEEVE
 from tests.unit.datapath.sleeve.fake_worker import FakeWorker
-from tests.unit.datapath.sleeve.loopback_end import End
-from tests.unit.datapath.sleeve.sleeve_pair import small_frame, super_frame
+from tests.unit.datapath.sleeve.loopback_end import NUMBER, End
+from tests.unit.datapath.sleeve.neighbour_pair import World
+from tests.unit.datapath.sleeve.sleeve_pair import ethernet_header, ip_header, small_frame, super_frame
 
 
 def test_single_and_batched_frames_arrive_exactly_once_and_in_order(ends: tuple[End, End]) -> None:
@@ -32,7 +37,7 @@ def test_single_and_batched_frames_arrive_exactly_once_and_in_order(ends: tuple[
         delivered += remote.written()
     assert delivered == sent
     assert reads < len(sent), "some frames were batched"
-    assert (drops, worker.connected) == ([], [])
+    assert (drops, worker.connected, worker.icmp_errors) == ([], [], [])
 
 
 def test_untagged_frames_and_super_frames_can_be_interleaved_with_small_frames(ends: tuple[End, End]) -> None:
@@ -50,3 +55,27 @@ def test_untagged_frames_and_super_frames_can_be_interleaved_with_small_frames(e
     assert worker.untagged == [b"no tags" * 9] * 2
     assert [len(data) for data in remote.frames if len(data) == len(small)] == [len(small)] * 4
     assert local.neighbour.sending.counter == 4 + 2 * 3
+
+
+@pytest.mark.parametrize("round_trip_ms", [50, 2_000])
+@pytest.mark.parametrize(("version", "ether_type"), [(4, frame.IPV4), (6, frame.IPV6)])
+def test_a_new_tunnel_reports_only_its_final_mtu_and_fragments_until_then(
+    ends: tuple[End, End], version: int, ether_type: int, round_trip_ms: int
+) -> None:
+    """Each restart and each key renewal creates a tunnel. This one's path has an MTU of 1452, and sends no ICMP."""
+    local, worker, events = ends[0], FakeWorker(), list[str]()
+    world = World(round_trip_ms=round_trip_ms)
+    neighbour = local.tunnels.by_number[NUMBER] = world.ends[0].me
+    world.ends[0].datagram_size_max = 1452 - 28
+    neighbour._pmtu.limit(1500 - 28, 0)
+    sender = FrameSender(local.tap.fileno(), local.encoder, local.tunnels, local.streams, worker, events.append)
+    packet = frame.NO_OFFLOAD + ethernet_header(ether_type) + ip_header(version, 1_350, 17) + bytes(1_350)
+    for _ in range(300):
+        world.run(100, lambda _, transport, __: transport == SLEEVE)
+        worker.time_ms = world.now_ms
+        local.encoder.frame.view[: len(packet)] = packet
+        sender.send(len(packet))
+    mtu_at = frame.L3_AT + (26 if version == 4 else 46)
+    assert {int.from_bytes(error[mtu_at : mtu_at + 2], "big") for error in worker.icmp_errors} == {neighbour.mtu}
+    assert neighbour.sending.capacity == 1424
+    assert events.count("frames sent in pieces") + len(worker.icmp_errors) == 300
