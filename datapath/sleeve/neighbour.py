@@ -67,7 +67,7 @@ STREAM_FIRST_MS = 2_500
 """If no UDP reaches a new neighbour, a TCP stream is requested after this time. Confirming UDP takes a second."""
 STREAM_AFTER_MS = 500
 """The same after UDP has stopped working. Noticing that has taken some seconds already."""
-STREAM_AGAIN_MS = 6_000
+STREAM_AGAIN_MS = 9_000
 """The delay before an unanswered stream request is repeated; longer than `streams.AUTH_TIMEOUT_MS`."""
 STREAM_RETRY_MS = 2_000
 """The delay before the next request after a stream has failed or closed. The other worker may just be restarting."""

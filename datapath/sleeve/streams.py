@@ -22,8 +22,8 @@ from datapath.sleeve.stream import Stream, StreamProtocolError, connect, greetin
 
 UNAUTHENTICATED_MAX = 64
 """The maximum number of unauthenticated streams. The oldest is closed to make room for a new one."""
-AUTH_TIMEOUT_MS = 5_000
-"""The authentication timeout. TCP retransmits lost SYNs after 1 and 3 s."""
+AUTH_TIMEOUT_MS = 8_000
+"""The authentication timeout. It covers two round trips of 2 s, and two lost SYNs, which cost 3 s."""
 RECEIVES_MAX = 8
 """The maximum number of receive calls, of up to 192 KB each, on one stream before the others are served."""
 NO_ROOM = "trains of datagrams that a stream had no room for"
