@@ -108,9 +108,14 @@ def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
             paths += [_sleeve(labs[name], name) for name in IN_USER_SPACE]
             yield tuple(paths), labs["ours"]
     finally:
-        for entry in sorted(os.listdir("/run/netns")):
-            if entry.startswith(PREFIX):
-                sh("ip", "netns", "del", entry)
+        remove_hosts()
+
+
+def remove_hosts() -> None:
+    """Remove the hosts and containers that `pair` has created."""
+    for entry in sorted(os.listdir("/run/netns")):
+        if entry.startswith(PREFIX):
+            sh("ip", "netns", "del", entry)
 
 
 def _lab(name: str) -> Lab:

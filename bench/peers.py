@@ -51,8 +51,8 @@ Start = Callable[..., subprocess.Popen[bytes]]
 
 
 @contextmanager
-def peers() -> Iterator[tuple[Network, ...]]:
-    """Create all networks whose programs are installed. `bench.networks` removes their hosts with its own."""
+def peers(only: str = "") -> Iterator[tuple[Network, ...]]:
+    """Create all networks whose programs are installed, or `only` one. `remove_hosts` removes their hosts."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
 
@@ -72,6 +72,8 @@ def peers() -> Iterator[tuple[Network, ...]]:
             (("wireguard-go", "wg"), _wireguard),
             (("dockerd", "docker", "busybox"), _docker),
         ):
+            if only not in ("", needed[0]):
+                continue
             missing = [program for program in needed if not shutil.which(program)]
             if missing:
                 print(f"  skipping {needed[0]}: {', '.join(missing)} is not installed", flush=True)

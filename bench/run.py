@@ -43,6 +43,7 @@ from bench.figures import (
 )
 from bench.health import health_figures
 from bench.kernel_encryption import kernel_encryption
+from bench.metered import metered_figures
 from bench.multicast import multicast_figures
 from bench.named_networks import named_networks_figures
 from bench.names import names_figures
@@ -88,6 +89,8 @@ def main() -> int:
         agent.update(policies_figures(Path(directory)))
     print("Memory and disk writes", flush=True)
     agent.update(small_host_figures())
+    print("Metered lines", flush=True)
+    agent.update(metered_figures())
     print("CNI", flush=True)
     agent.update(cni_figures())
     print("DNS", flush=True)

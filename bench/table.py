@@ -14,6 +14,7 @@ from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
 from bench.exports import exports_line
 from bench.health import health_line
+from bench.metered import metered_lines
 from bench.multicast import multicast_lines
 from bench.named_networks import named_networks_line
 from bench.names import names_lines
@@ -66,6 +67,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         f"agent idle: {agent['resident_mb']:.0f} MB resident (target ≤ 70), {agent['idle_cpu_percent']:.1f} % (≤ 1)",
         f"weave status, excluding Python startup: {agent['cli_ms']:.0f} ms (target ≤ 60)",
         *small_host_lines(agent),
+        *metered_lines(agent),
         *cni_lines(agent),
         *names_lines(agent),
         *docker_dns_lines(agent),
