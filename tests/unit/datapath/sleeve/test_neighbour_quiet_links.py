@@ -13,6 +13,7 @@ import pytest
 
 from datapath.sleeve.control import Path
 from datapath.sleeve.neighbour import FASTDP, SLEEVE, Neighbour
+from datapath.sleeve.probes.packet_format import HEARS
 from datapath.sleeve.probes.traffic_detection import Usage
 from tests.support.releases import VERSION_0_10_0, released_archive
 from tests.unit.datapath.sleeve.neighbour_pair import PORTS, FakeKernel, Passes, World
@@ -180,14 +181,14 @@ def test_small_frames_reveal_a_black_hole_in_the_end_and_only_full_size_probes_r
     assert [link.why(number) for number in BOTH] == ["", ""]
 
 
-def test_substitutes_do_not_restore_a_path_whose_mtu_has_shrunk_during_a_short_outage() -> None:
-    """The first end does not learn of the outage at once, and keeps sending substitutes."""
+def test_substitutes_do_not_restore_a_failed_path() -> None:
     link = QuietLink()
     link.run(10_000)
-    link.run(2_600, lambda sender, transport, _: sender == 1 or transport == SLEEVE)
-    assert link.why(1)
+    link.run(5_000, no_vxlan)
+    end = link.ends[0]
     for _ in range(20):
-        link.run(250, lambda sender, transport, size: transport == SLEEVE or (sender == 0 and size < 1_000))
+        end.me._send_liveness_probe(HEARS, link.now_ms, end, is_full=False)
+        link.run(250, black_hole(*BOTH))
         assert link.why(1)
 
 
