@@ -13,9 +13,11 @@ class FakeWorker:
     def __init__(self) -> None:
         self.untagged: list[bytes] = []
         self.connected: list[Address] = []
+        self.icmp_errors: list[bytes] = []
+        self.time_ms = 0
 
     def write_frame(self, data: bytes) -> None:
-        raise AssertionError("unexpected ICMP error for an oversized frame")
+        self.icmp_errors.append(data)
 
     def take_untagged(self, view: memoryview) -> None:
         self.untagged.append(bytes(view))
@@ -23,8 +25,8 @@ class FakeWorker:
     def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
         raise AssertionError("unexpected control message")
 
-    def connect(self, neighbour: Neighbour, remote: Address) -> None:
+    def connect(self, neighbour: Neighbour, remote: Address, local: str) -> None:
         self.connected.append(remote)
 
     def now_ms(self) -> int:
-        return 0
+        return self.time_ms

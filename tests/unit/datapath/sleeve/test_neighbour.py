@@ -19,6 +19,7 @@ from datapath.sleeve.neighbour import (
     STREAM_AFTER_MS,
     STREAM_AGAIN_MS,
     STREAM_LINGER_MS,
+    Neighbour,
 )
 from datapath.sleeve.probes import packet_format
 from datapath.sleeve.sockets import text_of
@@ -102,6 +103,20 @@ def test_fastdp_down_reason_names_a_nat_and_its_address() -> None:
     world.run(5_000)
     assert "203.0.113.9" in world.why(1)
     assert "NAT" in world.why(1)
+
+
+def test_only_an_acceptor_whose_replies_are_lost_changes_its_source_address() -> None:
+    world = World()
+    dialler, acceptor = (end.me for end in world.ends)
+
+    def follows(neighbour: Neighbour) -> bool:
+        return neighbour.has_moved(neighbour.endpoint.remote, "192.0.2.7")
+
+    world.run(5_000, lambda number, *_: number == 0)
+    assert (follows(dialler), follows(acceptor)) == (False, True)
+    world.run(5_000)
+    assert not follows(acceptor), "the two ends would chase each other"
+    assert acceptor.has_moved(("198.18.0.1", 20_000), "192.0.2.7")
 
 
 def test_a_replayed_probe_is_ignored() -> None:
@@ -304,10 +319,10 @@ def test_one_frame_on_an_idle_path_triggers_failure_detection_within_three_secon
         world.run(1_000, passes)
         before = world.sent[0]
         end = world.ends[0]
-        end.me.record_usage(world.now_ms, is_used=True)
+        end.me.record_usage(world.now_ms, is_used=True, has_large_frames=True)
         for _ in range(12):
             world.run(250, passes)
-            end.me.record_usage(world.now_ms, is_used=False)
+            end.me.record_usage(world.now_ms, is_used=False, has_large_frames=False)
         path = end.path(FASTDP)
         assert path is not None
         assert path.is_up == (passes(0, FASTDP, 1400) and passes(1, FASTDP, 1400))
@@ -352,8 +367,7 @@ def test_path_mtu_is_probed_again_once_traffic_uses_the_sleeve() -> None:
     assert [end.me.sending.capacity for end in world.ends] == [1472, 1472], (
         "an idle path sends nothing that reveals the lower MTU"
     )
-    for end in world.ends:
-        end.me.record_usage(world.now_ms, is_used=True)
+    world.is_busy = True
     world.run(15_000, no_vxlan)
     assert all(1200 < end.me.sending.capacity <= 1300 for end in world.ends)
 
