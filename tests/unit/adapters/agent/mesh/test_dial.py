@@ -93,7 +93,8 @@ def test_second_address_is_used_while_the_first_is_silent_and_each_is_reported(m
     resolve_to(monkeypatch, IPV4, "127.0.0.2")
     stages: list[DialStage] = []
     with silent_port() as port, listening(port, "127.0.0.2"):
-        with asyncio.run(asyncio.wait_for(call("two", port, stages.append), TIMEOUT_S)) as sock:
+        sock = asyncio.run(asyncio.wait_for(call("two", port, stages.append), TIMEOUT_S))
+        with sock:
             assert sock.getpeername()[0] == "127.0.0.2"
     assert stages == [DialStage.LOOKUP, DialStage.CONNECT, DialStage.CONNECT]
 
