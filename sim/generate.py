@@ -110,8 +110,8 @@ FEATURES = {
     "restores": 0.4,
     "ranges": 0.3,
     "passwords": 0.15,
-    "outage": 0.85,
-    "turnover": 0.35,
+    "outage": 0.8,
+    "turnover": 0.3,
 }
 """With their probabilities in `swarm`."""
 PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}

@@ -214,6 +214,8 @@ class Run:
         self._snapshot_ms = SNAPSHOT_MS
         self.snapshot_every_ms = SNAPSHOT_MS
         """The interval between checks of whole stores. Runs of many days use a longer one."""
+        self.quiet_snapshot_every_ms = QUIET_MS
+        """The same once there has been no step for `QUIET_MS`."""
         self._has_begun = False
 
     def play(self) -> Report:
@@ -286,7 +288,7 @@ class Run:
     def _check(self, at_ms: int) -> None:
         """Run the periodic checks of the safety phase. Raises: Violation."""
         is_quiet = at_ms - (self._steps[-1].at_ms if self._steps else 0) > QUIET_MS
-        if is_quiet and self.snapshot_every_ms == SNAPSHOT_MS and at_ms % QUIET_MS:
+        if is_quiet and at_ms % self.quiet_snapshot_every_ms:
             self.checks.probe()
         else:
             self.checks.snapshot()

@@ -35,7 +35,7 @@ from sim.actions import (
 )
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
-from tests.sim.test_shared_subnets import HOME, dials, is_direct, network_of, reconfigure, replica_of, status_of
+from tests.sim.sites import HOME, dials, is_direct, network_of, reconfigure, replica_of, status_of
 from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_10_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork

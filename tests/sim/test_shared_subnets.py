@@ -13,9 +13,7 @@ from core.events import Connect, Forget, Received, UnderlayChanged
 from core.facts.types import ForgottenRecord, SubnetPeerRecord
 from core.health.diagnostic import INFO
 from core.health.problems import Problem
-from core.replica import Replica
 from core.views.problem_list import list_notices, list_problems
-from core.views.status import Status
 from sim.actions import (
     Action,
     Attach,
@@ -36,46 +34,28 @@ from sim.generate import draw
 from sim.run import play
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
+from tests.sim.sites import (
+    ANN,
+    BOB,
+    FAR,
+    HOME,
+    HOUR_MS,
+    STRANGER,
+    VPS,
+    dials,
+    is_direct,
+    network_of,
+    reconfigure,
+    replica_of,
+    status_of,
+)
 from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_8_0
 from tests.unit.sim.watched import SimulatedNetwork
 
-VPS, ANN, BOB, FAR, STRANGER = map(HostIndex, range(5))
-HOUR_MS = 3_600_000
-HOME = (
-    HostSpec("vps"),
-    HostSpec("ann", (VPS,), behind_nat=True, lan="home"),
-    HostSpec("bob", (VPS,), behind_nat=True, lan="home"),
-)
 TWO_SITES = (*HOME, HostSpec("far", (VPS,), behind_nat=True, lan="office"))
 TWO_NETWORKS = (*TWO_SITES, HostSpec("stranger", universe="none", lan="office", also_at=(ANN,)))
 """A host of another network is on the LAN of `far`, and has the address that `ann` has at home."""
-
-
-def network_of(hosts: tuple[HostSpec, ...], *, password: bool = True, **fields: object) -> SimulatedNetwork:
-    network = SimulatedNetwork(hosts, password=password, until_ms=10 * HOUR_MS, **fields)
-    network.run.snapshot_every_ms = 60_000
-    return network
-
-
-def replica_of(network: SimulatedNetwork, host: int) -> Replica:
-    replica = network.world.hosts[host].replica
-    assert isinstance(replica, Replica)
-    return replica
-
-
-def status_of(network: SimulatedNetwork, host: int) -> Status:
-    return replica_of(network, host).describe(network.world.hosts[host].clock.at(network.world.now_us))
-
-
-def is_direct(network: SimulatedNetwork, one: int = ANN, other: int = BOB) -> bool:
-    return replica_of(network, one).mesh.next_hops.get(peer_name(other)) == peer_name(other)
-
-
-def dials(network: SimulatedNetwork, host: int, to: int) -> list[int]:
-    """Return the times at which a host has dialled the private address of another."""
-    dial = Dial(f"{address_of(to)}:6783")
-    return [at_ms for at_ms, index, _, effects in network.history if index == host and dial in effects]
 
 
 def reports(network: SimulatedNetwork, host: int) -> list[tuple[str, str]]:
@@ -83,13 +63,6 @@ def reports(network: SimulatedNetwork, host: int) -> list[tuple[str, str]]:
     status = status_of(network, host)
     findings = (*list_problems(status), *list_notices(status))
     return [(finding.verdict, finding.advice) for finding in findings if finding.code == Problem.SHARED_SUBNET]
-
-
-def reconfigure(network: SimulatedNetwork, host: HostIndex, **options: object) -> None:
-    network.perform(Kill(host))
-    machine = network.world.hosts[host]
-    machine.config = replace(machine.config, **options)  # type: ignore[arg-type]  # tests may set any option
-    network.perform(Start(host))
 
 
 def test_hosts_behind_one_nat_connect_over_their_lan() -> None:

@@ -10,7 +10,7 @@ from core.effects import Effect
 from core.events import Event
 from sim.actions import Action, HostIndex
 from sim.faults.generator import Generator, GeneratorContext, Schedule
-from sim.run import Run
+from sim.run import SNAPSHOT_MS, Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import Host
 
@@ -28,6 +28,8 @@ class SimulatedNetwork:
     def __init__(self, hosts: tuple[HostSpec, ...] = TWO, **fields: object) -> None:
         settings = {"seed": "1", "universe": "10.32.0.0/24", "ring": "seed", "until_ms": FOREVER_MS, **fields}
         self.run = Run(Scenario(hosts=hosts, **settings))  # type: ignore[arg-type]  # tests may set any field
+        # A test's actions are no steps, so the run would take them for a quiet period.
+        self.run.quiet_snapshot_every_ms = SNAPSHOT_MS
         self.world, self.simulation = self.run.world, self.run.simulation
         self.history: list[tuple[int, int, Event, tuple[Effect, ...]]] = []
         """The virtual time in milliseconds, the host, the event, and the resulting effects."""

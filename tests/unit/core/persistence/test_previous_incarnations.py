@@ -15,6 +15,7 @@ from core.facts.types import (
     InvitationRecord,
     JoinedRecord,
     KeptRecord,
+    LastAddresses,
     NameRecord,
     PolicyRecord,
     PortRecord,
@@ -55,6 +56,7 @@ FACTS: dict[str, Body] = {
     keys.access_key("lock", "a" * 32): AccessRecord(),
     keys.admission_key("b" * 32, "c" * 32): AdmissionRecord("b" * 32, PEER, "two", "c" * 32, "d" * 32, "one", 0),
     keys.invitation_key("c" * 32): InvitationRecord("c" * 32, "d" * 32, False, 1),
+    "last-addresses/self": LastAddresses(("a 203.0.113.9:6783",), ()),
 }
 
 

@@ -9,13 +9,14 @@ import pytest
 
 from core.config import Config, Recovered
 from core.effects import Dial, Effect
-from core.events import DialFailed, DnsServerStarted, Event, LinkDown, LinkUp, Started
+from core.events import DialFailed, DialProgressed, DnsServerStarted, Event, LinkUp, Started
 from core.facts.index import FactIndex
+from core.health.problems import Problem
 from core.types import HostPort, Instant
 from crdt.fact import Origin
 from crdt.store import Store
 from sim.world.names import address_of, nat_address_of, peer_name
-from sim.world.tcp_handshake import DIAL_TIMEOUT_US
+from sim.world.tcp_handshake import DIAL_TIMEOUT_US, HANDSHAKE_TIMEOUT_US
 from sim.world.world import World
 
 S = 1_000_000
@@ -30,7 +31,7 @@ class FakeReplica:
         self._targets = config.targets
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        if not isinstance(event, DnsServerStarted):
+        if not isinstance(event, DnsServerStarted | DialProgressed):
             self.events.append(event)
         return [Dial(target) for target in self._targets] if isinstance(event, Started) else []
 
@@ -136,17 +137,48 @@ def test_connection_from_behind_a_nat_has_the_nat_source_address(pair: Pair) -> 
     assert far.remote.host == nat_address_of(0)
 
 
-def test_listener_restart_during_the_handshake_resets_the_connection(pair: Pair) -> None:
-    pair.world.network.change(0, 1, latency_us=400_000, jitter_us=0)
+def over_a_slow_line(pair: Pair, *, has_password: bool) -> None:
+    """Dial with a round trip of one second."""
+    for source, target in ((0, 1), (1, 0)):
+        pair.world.network.change(source, target, latency_us=S // 2, jitter_us=0)
+        pair.world.hosts[source].given_keys = (b"secret" if has_password else None,)
     pair.dial()
-    pair.world.run(500_000)
-    [event] = pair.events(0)
-    assert isinstance(event, LinkUp), "the listener's kernel has sent the SYN-ACK"
+
+
+@pytest.mark.parametrize(("has_password", "round_trips"), [(False, 2), (True, 3)])
+def test_handshake_takes_its_round_trips_and_the_acceptor_finishes_first(
+    pair: Pair, has_password: bool, round_trips: int
+) -> None:
+    over_a_slow_line(pair, has_password=has_password)
+    for until_s, counts in ((round_trips - 0.6, (0, 0)), (round_trips - 0.1, (0, 1)), (round_trips + 0.1, (1, 1))):
+        pair.world.run(int(until_s * S))
+        assert (len(pair.events(0)), len(pair.events(1))) == counts
+
+
+@pytest.mark.parametrize(("at_s", "is_guess"), [(0.7, False), (2.2, True)])
+def test_listener_restart_during_the_handshake_fails_the_dial(pair: Pair, at_s: float, is_guess: bool) -> None:
+    over_a_slow_line(pair, has_password=True)
+    pair.world.run(int(at_s * S))
     pair.world.crash(pair.world.hosts[1], power=False)
     pair.world.start(pair.world.hosts[1])
-    pair.world.run(10 * S)
-    assert pair.events(0)[1:] == [LinkDown(event.link, "connection reset by peer")]
+    pair.world.run(20 * S)
+    assert reason(pair).endswith("in the handshake")
+    assert pair.events(0)[0].is_guess == is_guess
     assert pair.events(1) == []
+
+
+def test_handshake_with_a_paused_agent_times_out(pair: Pair) -> None:
+    pair.world.pause(pair.world.hosts[1], 60 * S)
+    pair.dial()
+    pair.world.run(HANDSHAKE_TIMEOUT_US + S)
+    assert [event.code for event in pair.events(0)] == [Problem.HANDSHAKE_TIMEOUT]
+
+
+def test_former_address_of_a_renumbered_host_leads_nowhere(pair: Pair) -> None:
+    pair.world.network.addresses.renumber(1)
+    pair.dial()
+    pair.world.run(S)
+    assert reason(pair) == "no route to host"
 
 
 def test_dial_to_an_unknown_address_or_port_fails_with_no_route_to_host(pair: Pair) -> None:

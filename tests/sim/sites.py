@@ -1,0 +1,54 @@
+"""A server and hosts at home, and helpers for the tests of who dials whom."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.effects import Dial
+from core.replica import Replica
+from core.views.status import Status
+from sim.actions import HostIndex, Kill, Start
+from sim.scenario import HostSpec
+from sim.world.names import address_of, peer_name
+from tests.unit.sim.watched import SimulatedNetwork
+
+VPS, ANN, BOB, FAR, STRANGER = map(HostIndex, range(5))
+HOUR_MS = 3_600_000
+HOME = (
+    HostSpec("vps"),
+    HostSpec("ann", (VPS,), behind_nat=True, lan="home"),
+    HostSpec("bob", (VPS,), behind_nat=True, lan="home"),
+)
+
+
+def network_of(hosts: tuple[HostSpec, ...], *, password: bool = True, **fields: object) -> SimulatedNetwork:
+    network = SimulatedNetwork(hosts, password=password, until_ms=10 * HOUR_MS, **fields)
+    network.run.snapshot_every_ms = 60_000
+    return network
+
+
+def replica_of(network: SimulatedNetwork, host: int) -> Replica:
+    replica = network.world.hosts[host].replica
+    assert isinstance(replica, Replica)
+    return replica
+
+
+def status_of(network: SimulatedNetwork, host: int) -> Status:
+    return replica_of(network, host).describe(network.world.hosts[host].clock.at(network.world.now_us))
+
+
+def is_direct(network: SimulatedNetwork, one: int = ANN, other: int = BOB) -> bool:
+    return replica_of(network, one).mesh.next_hops.get(peer_name(other)) == peer_name(other)
+
+
+def dials(network: SimulatedNetwork, host: int, to: int) -> list[int]:
+    """Return the times at which a host has dialled the private address of another."""
+    dial = Dial(f"{address_of(to)}:6783")
+    return [at_ms for at_ms, index, _, effects in network.history if index == host and dial in effects]
+
+
+def reconfigure(network: SimulatedNetwork, host: HostIndex, **options: object) -> None:
+    network.perform(Kill(host))
+    machine = network.world.hosts[host]
+    machine.config = replace(machine.config, **options)  # type: ignore[arg-type]  # tests may set any option
+    network.perform(Start(host))
