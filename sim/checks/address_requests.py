@@ -62,6 +62,9 @@ class AddressRequestChecks:
             requests = [pending for pending in everywhere[host.index].values() if pending.kind in ALLOCATIONS]
             if not requests or now_us - self._paths.frozen_us < SETTLED_US or not self._may_allocate(host):
                 continue
+            if ring_of(host) is None:
+                # Even an address outside the range may be queued behind a request that waits for the quorum.
+                continue
             reached = [other for other in self._simulation.up() if other is host or self._paths.is_settled(host, other)]
             donors = [other for other in reached if self._may_allocate(other)]
             # Requests compete, so a donor counts only if it has enough for all.
