@@ -27,8 +27,8 @@ CUT_MS = (3_000, 5_000)
 """Time for the hosts to reconnect, and for their containers to start."""
 NOTICED_MS = (41_000, 42_000)
 """A silent connection is closed after at most 40 s."""
-ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY, SLOW_PROBABILITY = 0.3, 0.4, 0.2
-SLOW_US = (450_000, 1_000_000)
+ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY, SLOW_PROBABILITY = 0.3, 0.3, 0.3
+SLOW_US = (600_000, 1_000_000)
 """The latency of a slow line in each direction, up to the round trip of 2 s that the manual allows."""
 RESTARTS_MAX = 3
 SUBNET_BITS = 4
