@@ -60,7 +60,8 @@ quick="$docker openssl:openssl sysctl:procps"
 system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
-    gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl dpkg-source:dpkg-dev"
+    gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl dpkg-source:dpkg-dev
+    ssh:openssh-client sshd:openssh-server systemd-analyze:systemd"
 # User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
 guest=
 [ "$(uname -m)" != x86_64 ] || guest=linux.uml:user-mode-linux
@@ -109,6 +110,11 @@ $python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || pyt
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
+    case $missing in *openssh-server*)
+        # The tests run sshd only in their own namespaces. Debian's unit would open port 22 of this machine.
+        mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run
+        echo "setup: this machine's SSH server stays off; to use it, delete /etc/ssh/sshd_not_to_be_run" ;;
+    esac
     step "updating the package lists" apt_get update -qq
     # shellcheck disable=SC2086  # one word per package
     step "installing$missing" apt_get install -y -qq --no-remove --no-install-recommends $missing
