@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.examples import Example, examples, output_matches
+from tests.docs.examples import Example, examples
 from tests.docs.machines import Shell
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -29,9 +29,7 @@ def run_example(example: Example, shells: dict[str, Shell], page: Path) -> None:
         text = "\n".join((*first, f"if {last}\nthen echo 'expected a failure'; false; fi"))
     for location in example.locations:
         output = shells[location].run_on_terminal(text) if example.on_terminal else shells[location].run(text)
-    if example.expected_output is not None:
-        message = f"{page.name}, line {example.line}:\n{example.text}\nprints\n{output}"
-        assert output_matches(output, example.expected_output, example.varying), message
+    assert example.matches(output), f"{page.name}, line {example.line}:\n{example.text}\nprints\n{output}"
 
 
 def run_page(page: Path, shells: dict[str, Shell]) -> None:

@@ -13,6 +13,8 @@ a block:
     <!-- first: COMMANDS -->     setup commands that run before the block; `first on host2:` selects the host
     <!-- terminal -->            runs the commands on a terminal, in a subshell
     <!-- fails -->               the block's last command must fail
+    <!-- once -->                the commands change something, so no test repeats them until their output matches
+    <!-- excerpt -->             above expected output: its lines are printed in this order, among others
     <!-- varies: REGEX -->       above expected output: what the expression matches may differ, in addition to `VARYING`
 """
 
@@ -22,7 +24,9 @@ import re
 from dataclasses import dataclass, replace
 
 FENCE = re.compile(r"^( *)```(.*?)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
-COMMENT = re.compile(r"<!-- (not run|first|terminal|fails|varies)(?: on ([\w ]+))?(?:: (.*?))?\s*-->\s*\Z", re.DOTALL)
+MARKS = "not run|first|terminal|fails|once|excerpt|varies"
+COMMENT = re.compile(rf"<!-- ({MARKS})(?: on ([\w ]+))?(?:: (.*?))?\s*-->\s*\Z", re.DOTALL)
+HEADING = re.compile(r"^## (.+)$", re.MULTILINE)
 INDENTED = re.compile(r"(?:\A|\n)\n {4,}\S")
 # Output that differs between machines and between runs.
 VARYING = (
@@ -51,6 +55,17 @@ class Example:
     """Regular expressions for the parts of the output that differ between runs."""
     on_terminal: bool = False
     fails: bool = False
+    runs_once: bool = False
+    is_excerpt: bool = False
+    section: str = ""
+    """The second-level heading above the block; empty in the page's introduction."""
+
+    def matches(self, output: str) -> bool:
+        """Return whether the output is what the page shows, if it shows any."""
+        if self.expected_output is None:
+            return True
+        compare = output_contains if self.is_excerpt else output_matches
+        return compare(output, self.expected_output, self.varying)
 
 
 def examples(page: str, default_location: str) -> list[Example]:
@@ -61,28 +76,34 @@ def examples(page: str, default_location: str) -> list[Example]:
     blocks: list[Example] = []
     end = 0
     is_python = False
+    section = ""
     for block in FENCE.finditer(page):
         line = page.count("\n", 0, block.start()) + 1
         language, *args = block[2].split() or [""]
         text = re.sub(f"^{block[1]}", "", block[3], flags=re.MULTILINE)
         between, end = page[end : block.start()], block.end()
+        section = [section, *HEADING.findall(between)][-1]
         comments = _comments(between)
         kinds = [kind for kind, _, _ in comments]
         if "not run" in kinds:
             continue
         setup = tuple((where or default_location, commands) for kind, where, commands in comments if kind == "first")
         if language == "sh":
-            example = Example(line, tuple(args) or (default_location,), text, setup=setup)
-            blocks.append(replace(example, on_terminal="terminal" in kinds, fails="fails" in kinds))
+            example = Example(line, tuple(args) or (default_location,), text, setup=setup, section=section)
+            blocks.append(
+                replace(example, on_terminal="terminal" in kinds, fails="fails" in kinds, runs_once="once" in kinds)
+            )
         elif language == "text" and is_python:
             continue
         elif language == "text":
             if not blocks or blocks[-1].expected_output is not None:
                 raise ValueError(f"line {line}: there is no command that prints this")
-            blocks[-1] = replace(blocks[-1], expected_output=text, varying=varying_of(between))
+            blocks[-1] = replace(
+                blocks[-1], expected_output=text, varying=varying_of(between), is_excerpt="excerpt" in kinds
+            )
         elif args:
             script = f"cat > {args[0]} <<'END'\n{text}END\n"
-            blocks.append(Example(line, tuple(args[1:]) or (default_location,), script, setup=setup))
+            blocks.append(Example(line, tuple(args[1:]) or (default_location,), script, setup=setup, section=section))
         elif language != "python":
             raise ValueError(f"line {line}: a block needs a language: sh, text, or that of a file with its name")
         is_python = language == "python"
@@ -94,6 +115,12 @@ def examples(page: str, default_location: str) -> list[Example]:
 def output_matches(actual: str, expected: str, varying: tuple[str, ...] = ()) -> bool:
     """Return whether the output is what the page shows, apart from times, IDs and the matches of `varying`."""
     return _normalize(actual, varying) == _normalize(expected, varying)
+
+
+def output_contains(actual: str, expected: str, varying: tuple[str, ...] = ()) -> bool:
+    """Return whether the output has all lines that the page shows, in their order."""
+    remaining = iter(_normalize(actual, varying).splitlines())
+    return all(line in remaining for line in _normalize(expected, varying).splitlines())
 
 
 def varying_of(before: str) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ from tests.support import conda_forge
 from tests.support.busybox import busybox_image
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
+from tests.support.machine import Machine
 
 SERVER, DOMAIN = "vps", "shop.example.com"
 ADDRESSES = {SERVER: "203.0.113.5", "home1": "192.168.1.11", "home2": "192.168.1.12"}
@@ -32,7 +33,9 @@ ip link add lan type bridge; ip addr add 192.168.1.1/24 dev lan; ip link set lan
 nft -f - <<END
 table ip home {{
     chain out {{ type nat hook postrouting priority srcnat; ip saddr 192.168.1.0/24 oifname wan masquerade; }}
-    chain in {{ type filter hook forward priority filter; iifname wan ct state != {{ established, related }} drop; }}
+    chain in {{
+        type filter hook forward priority filter; iifname wan oifname lan ct state != {{ established, related }} drop;
+    }}
 }}
 END
 cd "$0"
@@ -47,18 +50,18 @@ class HomeNetwork:
     def __init__(self, router: Router, directory: Path, compose: Path, stack: ExitStack) -> None:
         self.hosts: dict[str, DockerHost] = {}
         self.shells: dict[str, Shell] = {}
-        self._router, self._directory, self._compose = router, directory, compose
-        self._stack = stack
+        self.router, self._compose = router, compose
+        self._directory, self._stack = directory, stack
 
-    def add(self, name: str) -> None:
+    def add(self, name: str, dockerd_options: tuple[str, ...]) -> None:
         """Boot a host that has Docker, and stand-ins for nginx and Redis. The page of nginx names the host."""
         (self._directory / name).mkdir()
         host = self.hosts[name] = unstarted_host("installed", self._directory / name)
-        host.name = name
+        host.name, host.dockerd_options = name, dockerd_options
         self._stack.enter_context(host)
         # The cgroups of running containers would outlive the host.
         self._stack.callback(host.try_run, "sh", "-c", "docker ps -aq | xargs -r docker rm -f")
-        self._plug_in(name)
+        self.plug_in(host, ADDRESSES[name])
         self._log_in(name)
         serve = f"CMD echo {name} >/www/index.html; trap exit TERM; httpd -f -p 80 -h /www & wait"
         for image, port in (("nginx:alpine", 80), ("redis", 6379)):
@@ -76,21 +79,31 @@ class HomeNetwork:
 
     def reboot(self, name: str) -> None:
         """Reboot a host in the order of the systemd units, and return to the shell's directory."""
-        host, directory = self.hosts[name], self.shells[name].run("pwd")
-        host.stop_docker()
-        self._router("ip", "link", "delete", f"to-{name}")
-        host.cut_power()
-        self._plug_in(name)
+        directory = self.shells[name].run("pwd")
+        self.shut_down(name)
+        self.boot(name)
+        self.shells[name].run(f"cd {directory}")
+
+    def shut_down(self, name: str) -> None:
+        """Stop a host. Only its /var/lib is kept."""
+        self.hosts[name].stop_docker()
+        self.router("ip", "link", "delete", f"to-{name}")
+        self.hosts[name].cut_power()
+
+    def boot(self, name: str) -> None:
+        """Start a host that was shut down."""
+        host = self.hosts[name]
+        self.plug_in(host, ADDRESSES[name])
         host("weave", "launch", "--resume")
         host.start_docker()
         self._log_in(name)
-        self.shells[name].run(f"cd {directory}")
 
-    def _plug_in(self, name: str) -> None:
-        host, address = self.hosts[name], ADDRESSES[name]
-        link = f"link add to-{name} netns {self._router.pid} type veth peer name eth0 netns {host.pid}"
+    def plug_in(self, host: Machine, address: str) -> None:
+        """Connect a machine to the home's LAN or to the internet, depending on its address."""
+        name, bridge = host.name, "lan" if address.startswith("192.168.") else "wan"
+        link = f"link add to-{name} netns {self.router.pid} type veth peer name eth0 netns {host.pid}"
         subprocess.run(("ip", *link.split()), check=True)
-        self._router("ip", "link", "set", f"to-{name}", "master", "wan" if name == SERVER else "lan", "up")
+        self.router("ip", "link", "set", f"to-{name}", "master", bridge, "up")
         script = f"""ip addr add {address}/24 dev eth0; ip link set eth0 up
             ip route add default via {address.rpartition(".")[0]}.1
             echo nameserver {ACME} >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf
@@ -105,7 +118,7 @@ class HomeNetwork:
 
 
 @contextmanager
-def home_network(directory: Path) -> Iterator[HomeNetwork]:
+def home_network(directory: Path, dockerd_options: tuple[str, ...] = ()) -> Iterator[HomeNetwork]:
     """Run the machines, without agents; skip the test if Traefik or Compose cannot be fetched."""
     programs = proxy_images.programs()
     try:
@@ -119,7 +132,7 @@ def home_network(directory: Path) -> Iterator[HomeNetwork]:
         _start_pebble(router, directory)
         network = HomeNetwork(router, directory, compose, stack)
         for name in ADDRESSES:
-            network.add(name)
+            network.add(name, dockerd_options)
         network.add_traefik(programs)
         yield network
 

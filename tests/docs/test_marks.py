@@ -10,7 +10,7 @@ import pytest
 from tests.docs.example_runner import DOCS, ROOT
 from tests.docs.examples import FENCE, examples, output_matches
 
-HOST = r"\b(?:host\d|home\d|vps)\b"
+HOST = r"\b(?:host\d|home\d|vps|laptop)\b"
 PAGE = """
 # A page
 
@@ -78,6 +78,15 @@ def test_output_comparison_ignores_only_times_ids_and_what_is_marked_as_varying(
     assert not output_matches(actual, expected)
     assert not output_matches(actual.replace("1376", "1276"), expected, varying)
     assert not output_matches(f"{actual}one more line\n", expected, varying)
+
+
+def test_an_excerpt_needs_all_of_its_lines_in_their_order() -> None:
+    page = "# A page\n\n## Update\n\n<!-- once -->\n```sh\ndeploy\n```\n\n<!-- excerpt -->\n```text\none\ntwo\n```\n"
+    (example,) = examples(page, "host1")
+    assert (example.section, example.runs_once) == ("Update", True)
+    assert example.matches("pulling\none\npulling\ntwo\ndone")
+    assert not example.matches("two\none")
+    assert not example.matches("one\ntwo and more")
 
 
 @pytest.mark.parametrize("page", [ROOT / "README.md", *sorted(DOCS.glob("*/*.md"))], ids=lambda page: page.stem)
