@@ -72,6 +72,9 @@ TARGETS = {
         "tests/unit/datapath/sleeve/test_neighbour_quiet_links.py",
         "tests/unit/mutants/test_main.py",
         "tests/unit/sim/",
+        # The main recipes of the Compose guide.
+        "tests/docs/test_compose.py::test_a_database_keeps_its_data",
+        "tests/docs/test_compose.py::test_traefik_publishes_a_project",
     ),
     "test-compatibility": (
         # Other kernels, distributions and libraries, and the benchmarks.
@@ -100,6 +103,7 @@ TARGETS = {
         "tests/docker/versions/test_compose_up_data.py::test_a_project_that_was_started_with_options",
         "tests/docker/versions/test_compose_up_updates.py",
         "tests/docker/versions/test_userns_remap.py",
+        "tests/docs/test_compose.py",
         "tests/docs/test_multicast.py",
         "tests/docs/test_service_recipes.py",
         "tests/kernel/agents/test_continuity_etcd.py",
@@ -141,6 +145,7 @@ LONG = (
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docker/test_saved_config.py",
+    "tests/docs/test_compose.py",
     "tests/docs/test_examples.py",
     "tests/docs/test_home_and_server.py",
     "tests/docs/test_readme.py",

@@ -1,62 +1,171 @@
-"""Runs the recipes for Compose with real Redis and Traefik, and the oldest supported Docker and Compose."""
+"""Runs the Compose guide on the tutorial's hosts, with real Docker, Compose, Redis, Traefik, a registry and SSH.
+
+The tests share the machines. Each begins as the guide's pages do, with a freshly spread project `shop`.
+"""
 
 from __future__ import annotations
 
-import os
+import configparser
 import shlex
-from contextlib import ExitStack
-from pathlib import Path
+import tomllib
+from collections.abc import Iterator
+
+import pytest
+import yaml
 
 from tests.docs import proxy_images
-from tests.docs.example_runner import DOCS, run_example
+from tests.docs.compose_guide import LAPTOP, Guide, blocks, compose_guide
+from tests.docs.example_runner import DOCS
 from tests.docs.example_runner import pytestmark as pytestmark
-from tests.docs.examples import examples
-from tests.docs.machines import WEB_SERVER, Machines, Shell
-from tests.support.applications import applications_image
-from tests.support.busybox import busybox_image
-from tests.support.docker_host import eventually
+from tests.docs.examples import FENCE
+from tests.docs.home_network import ADDRESSES, SERVER
+from tests.support import conda_forge
+from tests.support.download_cache import UnavailableError
 
-PAGE = DOCS / "how-to" / "compose.md"
-TRAEFIK = """
-services:
-  traefik:
-    image: traefik:v3
-    command: [--providers.docker.endpoint=unix:///discovery/docker.sock, --global.checknewversion=false]
-    ports: ["127.0.0.1:80:80"]
-    volumes: ["/run/weave-discovery:/discovery:ro"]
-    networks: [proxy]
-networks: {proxy: {external: true}}
-"""
-REDIS = 'CMD ["redis-server", "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]'
+SPREADING, UPDATES, STORAGE, TOOLS = "compose.md", "compose-update.md", "compose-storage.md", "compose-tools.md"
+SPREAD, RENAME = "Spread a project", "Rename a host"
+SSH = "Reach hosts behind NAT with SSH"
+BACK_UP, RECOVER = "Back up a database", "Recover from the loss of the database's host"
+INTRODUCTION = ""
+ORDER = "docker exec shop-db-1 redis-cli get order"
+RELEASE = "docker exec shop-web-1 wget -qO- http://127.0.0.1/"
+CONTAINERS = "docker ps -a --format '{{.Names}} {{.State}}'"
 
 
-def test_recipes_keep_the_data_and_serve_a_second_project(tmp_path: Path) -> None:
-    machines, redis = Machines(tmp_path, f"wnc{os.getpid()}"), applications_image("postgresql", "python3*", "libicu*")
-    with ExitStack() as stack:
-        stack.callback(machines.end)
-        machines.start()
-        shells = {host: stack.enter_context(Shell(machines.command(host))) for host in ("host1", "host2")}
-        for host, shell in shells.items():
-            machines.need_docker(host)
-            shell.need_compose()
-            serve = f"CMD trap exit TERM; {WEB_SERVER} & wait"
-            machines.add_image(host, "nginx:alpine", busybox_image(), "EXPOSE 80", serve)
-            machines.add_image(host, "busybox", busybox_image(), 'ENTRYPOINT ["busybox"]')
-            machines.add_image(host, "redis", redis, "WORKDIR /data", "VOLUME /data", REDIS)
-        proxy_images.add_traefik(machines, "host1", proxy_images.programs())
-        host1, host2 = shells.values()
-        host1.run(f'ssh() {{ shift; {shlex.join(machines.command("host2"))} -c "$*"; }}')
-        for example in examples(PAGE.read_text("utf-8"), "host1"):
-            if "backup.rdb" in example.text:
-                host1.run("docker compose exec -T db redis-cli set order teapot")
-            if "network rm proxy" in example.text:
-                host1.run(f"mkdir ~/traefik; cd ~/traefik; echo '{TRAEFIK}' >compose.yaml")
-                host1.run("docker network create proxy; docker compose up -d")
-            run_example(example, shells, PAGE)
+@pytest.fixture(scope="module")
+def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guide]:
+    with compose_guide(tmp_path_factory.mktemp("guide")) as guide:
+        yield guide
 
-        host1.run("grep -q teapot ~/shop/backup.rdb")
-        assert host2.run("docker exec shop-db-1 redis-cli get order") == "teapot"
-        assert host1.run("docker ps -af name=shop --format '{{.Names}}' | sort") == "shop-admin-1"
-        blog = "curl -s -m 5 -o /dev/null -w '%{http_code}' -H 'Host: blog.example.com' 127.0.0.1"
-        eventually(lambda: host1.run(blog, is_strict=False) == "200", "the blog behind Traefik")
-        eventually(lambda: "link_status:up" in host2.run("docker exec cache-two-1 redis-cli info"), "the replica")
+
+@pytest.fixture
+def guide(machines: Guide) -> Guide:
+    machines.start_over()
+    machines.follow(SPREADING, SPREAD)
+    return machines
+
+
+def serving(release: str) -> str:
+    """Return the script of a web server whose page names its release."""
+    return f"echo {release} >/www/index.html; trap exit TERM; httpd -f -p 80 -h /www & wait"
+
+
+def test_a_database_keeps_its_data_through_a_failed_backup_a_restore_and_a_move(guide: Guide) -> None:
+    home1 = guide.shells["home1"]
+    assert home1.run(ORDER) == "teapot", "the data from before the project was spread"
+    guide.follow(STORAGE, without=(RECOVER,))
+    assert home1.run(CONTAINERS) == ""
+    home1.run("grep -q mistake replaced-*.rdb")
+    files = "docker run --rm -v $(docker volume ls -q | grep -x '{}'):/v busybox ls -A /v"
+    assert [home1.run(files.format(volume)) for volume in ("shop_data", "shop_data.old-.*")] == ["", "dump.rdb"]
+
+    # The database has left this host, so its backup job fails.
+    assert "not running" in home1.run(blocks(STORAGE, BACK_UP)[0].text, is_strict=False)
+    home1.run("grep -q teapot backup.rdb")
+
+
+def test_traefik_publishes_a_project_of_another_host_and_monitoring_names_a_stopped_service(guide: Guide) -> None:
+    guide.follow("monitoring.md")
+    guide.follow("reverse-proxy.md", "Share the labels", "Publish Compose projects with Traefik")
+
+
+def test_projects_with_a_fixed_subnet_or_a_cluster_are_spread_and_one_returns_to_a_host(guide: Guide) -> None:
+    guide.follow(SPREADING, without=(SPREAD, RENAME))
+    assert guide.shells["home1"].run(ORDER) == "teapot"
+
+
+def test_a_renamed_host_keeps_its_containers(guide: Guide) -> None:
+    started = "docker inspect --format '{{.State.StartedAt}}' $(docker ps -q)"
+    before = [guide.shells[name].run(started) for name in ADDRESSES]
+    try:
+        guide.follow(SPREADING, RENAME)
+        guide.shells["home1"].run("weave compose-up")
+        assert [guide.shells[name].run(started) for name in ADDRESSES] == before
+    finally:
+        guide.network.hosts["home1"]("weave", "set", "--unset", "nickname")
+
+
+def test_the_ssh_loop_updates_hosts_behind_a_nat_and_stops_at_a_bad_release(guide: Guide) -> None:
+    laptop, home2, server = (guide.shells[name] for name in (LAPTOP, "home2", SERVER))
+    laptop.run(f"if ssh -o ConnectTimeout=1 {ADDRESSES['home1']} true; then echo 'the NAT is open'; false; fi")
+    guide.release("nginx:alpine", serving("second"))
+    for example in blocks(UPDATES):
+        if example.section == "Change the Compose file" and "weave compose-up" in example.text:
+            assert home2.run(RELEASE) == "second" != server.run(RELEASE)
+        elif example.fails:
+            assert home2.run(RELEASE) == server.run(RELEASE) == "third"
+            guide.release("nginx:alpine", "trap exit TERM; sleep 9999 & wait")
+        elif "sh deploy.sh" in example.text:
+            guide.release("nginx:alpine", serving("third"))
+        guide.run(UPDATES, example)
+    assert server.run(RELEASE) == "third"
+    assert guide.shells["home1"].run("docker exec shop-db-1 redis-cli get schema") == "2"
+
+    guide.release("nginx:alpine", serving("repaired"))
+    laptop.run("sh deploy.sh")
+    assert home2.run(RELEASE) == server.run(RELEASE) == "repaired"
+
+
+def test_the_forms_for_other_tools_start_only_the_services_of_their_host(guide: Guide) -> None:
+    try:
+        ansible = conda_forge.programs("ansible", ("ansible=12",))
+    except UnavailableError as error:
+        pytest.skip(f"THE FORMS FOR OTHER TOOLS ARE NOT TESTED: {error}")
+    guide.shells[LAPTOP].run(f"PATH={ansible}:$PATH; export LC_ALL=C.UTF-8")
+    guide.follow(UPDATES, SSH)
+    last_sections = ("Check the result", "Repair a bypassed placement")
+    guide.follow(TOOLS, without=last_sections)
+    home2 = guide.shells["home2"]
+    for form in (_as_systemd, _as_komodo, _as_portainer, _as_dockge):
+        home2.run("docker compose down")
+        home2.run(f"(cd /; {form(guide)})")
+        assert home2.run(CONTAINERS) == "shop-web-1 running", form.__name__
+        home2.run("until docker exec shop-web-1 ping -c 1 db; do sleep 0.5; done")
+    guide.follow(TOOLS, *last_sections)
+    assert home2.run(CONTAINERS) == "shop-web-1 running"
+
+
+def test_a_project_recovers_from_the_loss_of_its_databases_host(guide: Guide) -> None:
+    """This comes last, because a failure may leave a host down."""
+    guide.follow(STORAGE, INTRODUCTION, BACK_UP)
+    guide.network.shut_down("home1")
+    for example in blocks(STORAGE, RECOVER):
+        if example.locations == ("home1",):
+            guide.boot("home1")
+            guide.shells["home1"].run("cd shop; settled")
+        guide.run(STORAGE, example)
+    assert guide.shells["home1"].run(f"{CONTAINERS}; docker volume ls -q") == "shop_data"
+
+
+def _as_systemd(guide: Guide) -> str:
+    """Return the commands with which the page's unit starts, stops and starts again."""
+    home2, path = guide.shells["home2"], "/etc/systemd/system/shop.service"
+    assert home2.run(f"systemd-analyze verify {path}") == ""
+    unit = configparser.ConfigParser()
+    unit.read_string(home2.run(f"cat {path}"))
+    service = unit["Service"]
+    commands = (f"env -i {service[key]}" for key in ("ExecStart", "ExecStop", "ExecStart"))
+    return "; ".join((f"cd {service['WorkingDirectory']}", *commands))
+
+
+def _as_komodo(guide: Guide) -> str:
+    """Return the commands of a deployment. Source: Komodo, bin/periphery/src/api/compose.rs."""
+    config = tomllib.loads(guide.shells[LAPTOP].run("cat stack.toml"))["stack"][0]["config"]
+    compose = f"docker compose -p {config['project_name']} -f {' -f '.join(config['file_paths'])}"
+    return f"cd {config['run_directory']}; {compose} config; {compose} pull; {compose} up -d"
+
+
+def _as_portainer(_guide: Guide) -> str:
+    """Return commands that start the merged file far from the project's directory."""
+    return "mkdir ~/portainer; cd ~/portainer; cp ~/shop-stack.yaml .; docker compose -p shop -f shop-stack.yaml up -d"
+
+
+def _as_dockge(guide: Guide) -> str:
+    """Return commands that run Compose in a container with the page's mounts."""
+    page = (DOCS / "how-to" / TOOLS).read_text("utf-8")
+    (mounts,) = (yaml.safe_load(text)["volumes"] for _, language, text in FENCE.findall(page) if language == "yaml")
+    image = proxy_images.image_of(guide.compose)
+    guide.network.hosts["home2"]("docker", "import", "-", "manager", data=image)
+    options = shlex.join(f"--volume={mount}" for mount in mounts)
+    run = f"docker run --rm {options} --workdir /opt/stacks/shop manager /program up -d --remove-orphans"
+    return f"mkdir -p /opt/stacks; cp -a ~/shop /opt/stacks; {run}"

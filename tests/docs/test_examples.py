@@ -19,8 +19,12 @@ from tests.docs.machines import HOSTS, Machines, Shell
 
 PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
 WITH_OWN_TESTS = (
+    "compose-storage.md",
+    "compose-tools.md",
+    "compose-update.md",
     "compose.md",
     "home-and-server.md",
+    "monitoring.md",
     "multicast.md",
     "partition.md",
     "reverse-proxy.md",

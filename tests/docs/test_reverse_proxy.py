@@ -12,9 +12,9 @@ from typing import NamedTuple
 import pytest
 
 from tests.docs import proxy_images
-from tests.docs.example_runner import DOCS, run_page
+from tests.docs.example_runner import DOCS, run_example
 from tests.docs.example_runner import pytestmark as pytestmark
-from tests.docs.examples import FENCE
+from tests.docs.examples import FENCE, examples
 from tests.docs.machines import Machines, Shell
 from tests.support.busybox import busybox_image
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -35,6 +35,8 @@ SOCKET_PIDS = (
 """Prints the running processes of this host's discovery socket."""
 LAUNCH = "weave launch --share-labels traefik."
 PAGE = DOCS / "how-to" / "reverse-proxy.md"
+COMPOSE_SECTION = "Publish Compose projects with Traefik"
+"""`test_compose.py` runs this section."""
 NGINX_CONFIG = """daemon off; master_process off; user root; pid /dev/shm/pid; error_log stderr; events {}
 http { access_log off; client_body_temp_path /dev/shm; proxy_temp_path /dev/shm; fastcgi_temp_path /dev/shm;
 uwsgi_temp_path /dev/shm; scgi_temp_path /dev/shm; SERVER }"""
@@ -48,7 +50,7 @@ class Hosts(NamedTuple):
 
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
-    """Two hosts on which all commands of the page have run. Docker has created the socket's directory first."""
+    """Two hosts on which the commands of the page have run. Docker has created the socket's directory first."""
     programs = proxy_images.programs()
     machines = Machines(tmp_path_factory.mktemp("machines"), f"wnr{os.getpid()}")
     with ExitStack() as stack:
@@ -61,7 +63,11 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         proxy_images.add_traefik(machines, "host1", programs)
         proxy_images.add_prometheus(machines, "host1", programs)
         shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
-        run_page(PAGE, shells)
+        shells["host1"].run("weave launch")
+        shells["host2"].run("weave launch host1")
+        for example in examples(PAGE.read_text("utf-8"), "vps"):
+            if example.section != COMPOSE_SECTION:
+                run_example(example, {"vps": shells["host1"], "home2": shells["host2"]}, PAGE)
         yield Hosts(machines, *shells.values())
 
 

@@ -12,6 +12,10 @@ from adapters.command.compose.situation import Situation
 from adapters.command.compose.stored import Placement
 
 EXAMPLE = "as in 'weave compose-up host1=db,redis host2', where host2 runs the rest"
+SECOND_NETWORK = (
+    "move the services that are reached by name to a second network; see 'Spread a project with a fixed subnet' in "
+    "docs/how-to/compose.md"
+)
 
 
 def hosts_in(words: Iterable[str]) -> list[str]:
@@ -74,4 +78,5 @@ def obstacles(project: Project, words: Sequence[str], override: Override, situat
                 yield f"{text}: place {name},{owner} on the same host"
     for key, why in override.bridges.items():
         if are_parted(placement, members := project.members(key)):
-            yield f"network {key} cannot span hosts, because {why}: place {','.join(members)} on the same host"
+            remedies = f"place {','.join(members)} on the same host, or {SECOND_NETWORK}"
+            yield f"network {key} cannot span hosts, because {why}: {remedies}"

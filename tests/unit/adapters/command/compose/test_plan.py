@@ -80,7 +80,7 @@ REFUSED = {
     "not unique": ("a", shop(), {"hosts": [*HOSTS, HOSTS[0]]}),
     "place web,db on the same host": ("a=db b", shop(web={"pid": "service:db"}), {}),
     "mounts of db, which does not run on b": ("a=db,web b=web", shop(web={"volumes_from": ["db:ro"]}), {}),
-    "fixed subnet .*: place db,web": ("a=db b", shop(FIXED), {}),
+    "fixed subnet .*: place db,web .* a second network": ("a=db b", shop(FIXED), {}),
     "docker network create": ("a", shop({"external": True}), {}),
     "docker volume create": ("a", shop(volume={"external": True}), {}),
     "no service of shop: blog-db-1": ("a", shop(), BRIDGE | {"containers": [container("db", "blog")]}),
