@@ -77,6 +77,18 @@ def test_hosts_reconnect_after_both_were_down_and_show_no_target(password: bool)
     assert not any(link.by_shared_subnet for _, _, link in replica_of(network, B).facts.all(LinkRecord))
 
 
+def test_forgetting_a_host_that_was_just_reset_does_not_separate_its_neighbours() -> None:
+    network = network_of((HostSpec("a"), HostSpec("b", (A,), behind_nat=True), HostSpec("c", (A,))))
+    network.wait(20_000)
+    network.perform(ForgetTarget(B, A), Retire(A))
+    network.wait(5_000)
+    network.perform(Split((B,)))
+    network.wait(120_000)
+    network.perform(Heal())
+    network.wait(RECONNECT_MS)
+    assert is_direct(network, B, C)
+
+
 def test_agent_restart_changes_no_route() -> None:
     network = without_founder()
     network.perform(Kill(C), Start(C))

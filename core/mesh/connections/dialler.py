@@ -47,8 +47,8 @@ from core.component import Component
 from core.config import TARGETS_MAX
 from core.context import Context
 from core.events import Connect, DialFailed, Forget, LinkUp
-from core.facts.keys import forgotten_key, link_key, peer_key, read_forgotten_key, read_link_key
-from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, gone, put
+from core.facts.keys import forgotten_key, home_key, link_key, peer_key, read_forgotten_key, read_link_key
+from core.facts.types import ForgottenRecord, HomeRecord, LinkRecord, PeerRecord, gone, put
 from core.health.problems import Problem
 from core.mesh.connections.configured_targets import changes_to_name, named_targets
 from core.mesh.connections.dial_attempts import DialAttempts
@@ -57,7 +57,7 @@ from core.mesh.connections.remembered_addresses import RememberedAddresses
 from core.mesh.connections.session import Closed, limit_of
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
-from core.mesh.routing.topology import read_graphs, separated_peers
+from core.mesh.routing.topology import isolate, read_graphs, separated_peers
 from core.mesh.transports.transport_selection import HOLD
 from core.ordered_set import OrderedSet
 from core.types import HostPort, LinkId, PeerName, RequestId, host_port_of
@@ -364,7 +364,10 @@ class Dialler(Component):
         forgotten = [(writer, read_forgotten_key(key)) for writer, key, _ in context.facts.all(ForgottenRecord)]
         if not forgotten:
             return frozenset()
-        return separated_peers(read_graphs(context.facts)[1], context.me, self._sessions.links, forgotten)
+        # The links to a host that has left are held for a minute, but it is on neither side of a split.
+        left = [peer for _, peer in forgotten if context.facts.get(peer, home_key(), HomeRecord) is None]
+        graph = isolate(read_graphs(context.facts)[1], left)
+        return separated_peers(graph, context.me, self._sessions.links, forgotten)
 
     def _release_separated(self) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""

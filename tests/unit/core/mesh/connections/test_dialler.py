@@ -8,8 +8,8 @@ import pytest
 
 from core.effects import Dial
 from core.events import CommandReceived, Connect, DialFailed, DialProgressed, DialStage, Forget, LinkUp
-from core.facts.keys import forgotten_key, link_key, peer_key
-from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, put
+from core.facts.keys import forgotten_key, home_key, link_key, peer_key
+from core.facts.types import ForgottenRecord, HomeRecord, LinkRecord, PeerRecord, put
 from core.mesh.connections.dialler import (
     DIAL_INTERVAL_MS,
     EARLY_DIAL_MS,
@@ -267,6 +267,7 @@ def host_between_two_networks(*, forgets_us: bool = False, **changes: object) ->
     facts = {
         HIGH: [
             put(peer_key(), PeerRecord("n9", "", 6783, 0)),
+            put(home_key(), HomeRecord("", "")),
             put(link_key(ME), LinkRecord("10.0.0.5:40000", False, True, "")),
             put(link_key(INDIRECT), LinkRecord("10.0.0.11:6783", True, True, "")),
             *([put(forgotten_key(ME), ForgottenRecord("me"))] if forgets_us else []),
