@@ -8,8 +8,8 @@ Hosts must also have routes to each other, which is all that can be seen of host
 
 - not for longer than `FAILOVER_US` after the last change in the world;
 - not for `SETTLED_US`, however often something changes;
-- once nothing has changed for `SETTLED_US`, not twice in a row, and no route twice at all. So a network that has
-  converged stays so.
+- once nothing has changed for `SETTLED_US`, or `REWIRED_US` in a large network, not twice in a row, and no route twice
+  at all. So a network that has converged stays so.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ from sim.world.packets import EVERYBODY, PacketTrace, Plug
 
 FAILOVER_US = 15_000_000
 """The slowest failover takes 11 s to detect (`docs/explanation/transports.md`), and routes must then be updated."""
+REWIRED_US = 75_000_000
+"""A large network replaces a link once that has timed out or is no longer held, and its broadcast trees then change."""
 POLICY_CHANGES = (
     *(actions.ApplyPolicy, actions.RemovePolicy, actions.LabelContainer),
     *(actions.KubectlApply, actions.KubectlDelete, actions.LabelPod),
@@ -102,8 +104,9 @@ class ConnectivityChecks:
         if now_us - since_us < SETTLED_US:
             return False
         changed_us = max(paths.changed_us, self._disturbed_us)
-        if now_us - changed_us >= SETTLED_US:
-            is_repeated = loss.what == "routing" and self._unrouted_us.get(pair, -1) >= changed_us + SETTLED_US
+        stable_us = changed_us + (REWIRED_US if self._simulation.scenario.sparse else SETTLED_US)
+        if now_us >= stable_us:
+            is_repeated = loss.what == "routing" and self._unrouted_us.get(pair, -1) >= stable_us
             return now_us > failing_us or is_repeated
         return now_us - max(failing_us, changed_us) >= FAILOVER_US or now_us - failing_us >= SETTLED_US
 
