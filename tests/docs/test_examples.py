@@ -31,6 +31,7 @@ WITH_OWN_TESTS = (
     "service-recipes.md",
 )
 """Like README, these pages need further programs, and have test files of their own."""
+SECTIONS_WITH_OWN_TESTS = (("hosts.md", "Replace the server"),)
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 
@@ -57,6 +58,7 @@ def _in_order() -> list[Path]:
 def test_documentation_examples_run_and_print_the_documented_output(page: Path, request: pytest.FixtureRequest) -> None:
     default_location = CHECKOUT if page.parent.name == "tutorial" else HOSTS[0]
     blocks = examples(page.read_text("utf-8"), default_location)
+    blocks = [block for block in blocks if (page.name, block.section) not in SECTIONS_WITH_OWN_TESTS]
     if not blocks:
         return
     with ExitStack() as stack:

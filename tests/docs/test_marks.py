@@ -10,7 +10,7 @@ import pytest
 from tests.docs.example_runner import DOCS, ROOT
 from tests.docs.examples import FENCE, examples, output_matches
 
-HOST = r"\b(?:host\d|home\d|vps|laptop)\b"
+HOST = r"\b(?:host\d|home\d|vps\d?|laptop)\b"
 PAGE = """
 # A page
 

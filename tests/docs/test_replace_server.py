@@ -1,0 +1,67 @@
+"""Runs the recipe that replaces the server, with real agents and a NAT, and then removes a home's target."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.chaos.hosts import Router
+from tests.docs.example_runner import DOCS
+from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.examples import examples
+from tests.docs.home_network import ADDRESSES, ROUTER, SERVER, HomeNetwork
+from tests.docs.machines import Shell
+from tests.docs.tutorial_reader import follow
+from tests.support.namespace_machine import ClusterMachine, eventually
+
+PAGE, SECTION = DOCS / "how-to" / "hosts.md", "Replace the server"
+NEW_SERVER, HOMES = "vps2", ("home1", "home2")
+ALL_ADDRESSES = {**ADDRESSES, NEW_SERVER: "203.0.113.6"}
+NOWHERE = "203.0.113.7"
+
+
+@pytest.fixture
+def network(tmp_path: Path) -> Iterator[HomeNetwork]:
+    """The tutorial's hosts, without Docker, and a further server that has no agent yet."""
+    with ExitStack() as stack:
+        router = Router()
+        stack.callback(router.power_off)
+        router("sh", "-ec", ROUTER, str(tmp_path))
+        network = HomeNetwork(router, tmp_path, tmp_path, stack)
+        for name, address in ALL_ADDRESSES.items():
+            machine = ClusterMachine(tmp_path / name, name, str(Path(sys.executable).parent))
+            stack.callback(machine.die)
+            network.plug_in(machine, address)
+            network.shells[name] = stack.enter_context(Shell(machine.command("bash")))
+        network.shells[SERVER].run("weave launch --secure")
+        join = network.shells[SERVER].run("weave token 2>/dev/null")
+        for name in HOMES:
+            network.shells[name].run(join)
+            network.shells[name].run("weave expose")
+        yield network
+
+
+def _reaches(shell: Shell, address: str) -> bool:
+    return shell.run(f"ping -c1 -W1 {address} >/dev/null && echo yes || echo no") == "yes"
+
+
+def test_homes_move_to_the_new_server_and_find_it_again_without_its_target(network: HomeNetwork) -> None:
+    shells = network.shells
+    for example in examples(PAGE.read_text("utf-8"), SERVER):
+        if example.section == SECTION:
+            follow(example, network, PAGE)
+    server = shells[NEW_SERVER].run("weave expose")
+    for name in (*HOMES, NEW_SERVER):
+        eventually(lambda name=name: _reaches(shells[name], server), f"traffic from {name}")
+        eventually(lambda name=name: "Warning" not in shells[name].run("weave status"), f"no warning on {name}")
+
+    # The only target of the relaunched host leads nowhere, and the other host at home is down.
+    shells["home2"].run("weave stop")
+    shells["home1"].run(f"weave stop; weave launch {NOWHERE}")
+    connected = f"weave status connections | grep -c 'established.*({NEW_SERVER})' || :"
+    eventually(lambda: shells["home1"].run(connected) == "1", "a connection to the remembered address")
+    assert shells["home1"].run("weave status targets") == NOWHERE
