@@ -41,11 +41,13 @@ def test_status_names_each_problem_once_with_its_advice(weave: Weave) -> None:
         "host1 has 3 warnings. It reaches 2 of 3 other hosts.",
         "",
         "warning  peers: host4 is unreachable",
-        "         → check that it is up, and run 'weave doctor' there; if it is gone for good, use 'weave rmpeer'",
+        "         → check that it is up, and run 'weave doctor' there; if it has a new address, run 'weave connect "
+        "NEW_ADDRESS' here; if this host has, run 'weave connect NEW_ADDRESS' there; if it is gone for good, run "
+        "'weave rmpeer host4'",
         "warning  peers: no connection to 192.0.2.9:6783: connection refused",
     ]
     assert out.splitlines()[5].startswith("         → start the agent on that host")
-    assert [out.count(text) for text in ("connection refused", "no healthy endpoint", "host4")] == [1, 1, 1]
+    assert [out.count(text) for text in ("connection refused", "no healthy endpoint", "host4 is")] == [1, 1, 1]
 
 
 def test_alarms_and_kernel_failures_are_errors_and_come_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
