@@ -81,6 +81,7 @@ from sim.faults.machines import (
 )
 from sim.faults.network_services import ServeOnNetwork, SetNetworkExposure
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
+from sim.faults.outages import Repair
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
 from sim.faults.projects import PlaceProject, PruneContainers
@@ -166,6 +167,7 @@ __all__ = [
     "RemoveService",
     "RenamePluginContainer",
     "Renumber",
+    "Repair",
     "ReplaceHost",
     "ReplaceMachine",
     "Reset",

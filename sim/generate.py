@@ -95,7 +95,7 @@ SWARM_BASES = {
 SWARM_HOSTS_MAX = (3, 3, 3, 4)
 SWARM_MS, SWARM_LONG_MS = 50_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
 """How long it injects random faults. That is longer where hosts must time out."""
-ENDINGS_MS = {"outage": 80_000, "turnover": 130_000}
+ENDINGS_MS = {"outage": 85_000, "turnover": 130_000}
 """The features that follow the random faults, in this order, and their durations (`sim.faults.outages`, `turnover`)."""
 FEATURES = {
     "partitions": 0.8,
@@ -110,7 +110,7 @@ FEATURES = {
     "restores": 0.4,
     "ranges": 0.3,
     "passwords": 0.15,
-    "outage": 0.8,
+    "outage": 0.9,
     "turnover": 0.3,
 }
 """With their probabilities in `swarm`."""

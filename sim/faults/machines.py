@@ -299,8 +299,7 @@ def end_faults(simulation: Simulation) -> None:
         if host.index not in members:
             simulation.world.crash(host, power=True)
             continue
-        host.disk.is_full = host.disk.is_read_only = False
-        host.disk.slow_us = 0
+        host.disk.repair()
         host.disk.lie(False)
         host.crash_plan = None
         if host.replica is None:

@@ -8,19 +8,21 @@ up on it, containers start on both sides, and a host asks for an address that a 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 from functools import partial
 from itertools import combinations, permutations
 
 from core.kernel.objects import FASTDP
 from core.replica import Replica
 from core.types import Address, Subnet
-from sim.action import Action, HostIndex
-from sim.faults import containers, docker_plugin
+from sim.action import Action, ActionCategory, HostIndex
+from sim.faults import containers, docker_plugin, kernels, links
 from sim.faults.firewalls import Block
 from sim.faults.generator import GeneratorContext
 from sim.faults.links import Cut, Delay, Heal, Reset, Split
 from sim.faults.machines import Start
 from sim.faults.subnets import AllocateInSubnet
+from sim.simulation import Simulation
 from sim.world.host import Host
 
 CUT_MS = (3_000, 5_000)
@@ -30,16 +32,36 @@ NOTICED_MS = (41_000, 42_000)
 ONE_WAY_PROBABILITY, NO_VXLAN_PROBABILITY, SLOW_PROBABILITY = 0.3, 0.3, 0.3
 SLOW_US = (600_000, 1_000_000)
 """The latency of a slow line in each direction, up to the round trip of 2 s that the manual allows."""
+REPAIR_PROBABILITY = 0.85
+"""Probability that the earlier faults end first. I30 exempts most hosts that still have one."""
 RESTARTS_MAX = 3
 SUBNET_BITS = 4
 """The size of the subnet in which a host needs a peer's address."""
+
+
+@dataclass(frozen=True, slots=True)
+class Repair(Action):
+    """All faults of paths, firewalls, disks and kernels end. Agents that are down or paused stay so."""
+
+    tone = ActionCategory.REPAIR
+    phrases = ("everything is repaired", "everything is repaired {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        links.end_faults(simulation)
+        kernels.end_faults(simulation)
+        for host in simulation.world.hosts:
+            host.disk.repair()
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return "repair everything"
 
 
 def outage(context: GeneratorContext) -> Iterator[Action]:
     """Repair the paths, start the hosts that must converge, and schedule the partition."""
     simulation = context.simulation
     context.later(CUT_MS, partial(_partition, context))
-    yield Heal()
+    yield Repair() if context.entropy.random() < REPAIR_PROBABILITY else Heal()
     yield from map(Start, simulation.scenario.members())
     for host in simulation.up():
         if not simulation.idle_users(host, is_attached=True):
@@ -51,14 +73,7 @@ def _partition(context: GeneratorContext) -> Iterator[Action]:
     entropy, up = context.entropy, context.simulation.up()
     if len(up) < 2:
         return
-    leaves = [
-        host
-        for host in up
-        if any(
-            context.simulation.can_find(one, other)
-            for one, other in permutations((other for other in up if other is not host), 2)
-        )
-    ]
+    leaves = [host for host in up if _has_link(context.simulation, [other for other in up if other is not host])]
     victim = entropy.choice(leaves or up)
     others = [HostIndex(host.index) for host in up if host is not victim]
     context.later(NOTICED_MS, partial(_requests, context, victim))
@@ -72,6 +87,12 @@ def _partition(context: GeneratorContext) -> Iterator[Action]:
         latency_us = entropy.randint(*SLOW_US)
         yield from (Delay(one, other, latency_us, 0, 0) for one, other in permutations(others, 2))
         yield from (Reset(one, other) for one, other in combinations(others, 2))
+
+
+def _has_link(simulation: Simulation, hosts: list[Host]) -> bool:
+    """Return whether two of these hosts are connected, and are neither paused nor guests."""
+    working = [host for host in hosts if not host.is_paused and not simulation.may_be_refused(host)]
+    return any(simulation.world.network.between(one.index, other.index) for one, other in combinations(working, 2))
 
 
 def _requests(context: GeneratorContext, victim: Host) -> Iterator[Action]:

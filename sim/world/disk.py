@@ -112,6 +112,11 @@ class Disk:
 
     # Reading.
 
+    def repair(self) -> None:
+        """Make the disk writable and fast again."""
+        self.is_full = self.is_read_only = False
+        self.slow_us = 0
+
     def head(self, origin: Origin) -> StreamHead | None:
         """Return the head of a stream that would survive a power failure, if the disk honours fsync."""
         return self._synced.head(origin)
