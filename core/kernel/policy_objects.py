@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import lru_cache
 from typing import NewType
 
 from core.kernel.stage import Stage
@@ -256,9 +257,15 @@ def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, p
     if set_id == NO_SET:
         return True
     for candidate in dict.fromkeys((class_id, ANY_CLASS)):
-        prefixes = ((protocol, port >> bits << bits, PORT_BITS - bits) for bits in range(PORT_BITS + 1))
-        for prefix in (*prefixes, (ANY_PROTOCOL, 0, 0)):
+        for prefix in _port_prefixes(protocol, port):
             rule = rules.get(("rule", set_id, candidate, *prefix))
             if rule is not None:
                 return rule.is_allowed
     return False
+
+
+@lru_cache
+def _port_prefixes(protocol: int, port: int) -> tuple[tuple[int, int, int], ...]:
+    """Return the protocol, first port and prefix length of the rules that could match a port, the longest first."""
+    prefixes = ((protocol, port >> bits << bits, PORT_BITS - bits) for bits in range(PORT_BITS + 1))
+    return (*prefixes, (ANY_PROTOCOL, 0, 0))

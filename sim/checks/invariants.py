@@ -301,7 +301,7 @@ class Checks:
     def unfinished(self, *, is_exhaustive: bool = True) -> list[str]:
         """Return the reasons why the cluster has not converged; empty when I8 and I9 hold.
 
-        Unless `is_exhaustive`, the slow comparison of views is skipped if there are other reasons.
+        Unless `is_exhaustive`, the slow checks are skipped if there are other reasons.
         """
         members = [self._world.hosts[index] for index in self._simulation.scenario.members()]
         replicas = [(host, host.replica) for host in members if isinstance(host.replica, Replica)]
@@ -338,15 +338,17 @@ class Checks:
         problems.extend(self._purge.unfinished(replicas))
         problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
-        problems.extend(self._policies.unfinished(replicas))
         problems.extend(self._revisions.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
-        problems.extend(projects.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(self._networks.unfinished(replicas))
-        problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
-        if (is_exhaustive or not problems) and (difference := view_difference(replicas)):
+        if problems and not is_exhaustive:
+            return problems
+        problems.extend(self._policies.unfinished(replicas))
+        problems.extend(projects.unfinished(self._simulation, replicas))
+        problems.extend(serving.unfinished(self._simulation, replicas))
+        if difference := view_difference(replicas):
             problems.insert(0, difference)
         return (
             problems

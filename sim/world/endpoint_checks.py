@@ -46,7 +46,8 @@ class EndpointChecks:
         if not (wanted.checks or wanted.ports or wanted.subnets):
             return
         known, is_first = self._known[host.index], not self._known[host.index]
-        results = [_result(host, check) for check in wanted.checks]
+        objects = host.kernel.observe() if wanted.checks else ()
+        results = [_result(host, objects, check) for check in wanted.checks]
         changed = tuple(result for result in results if known.get(result.check) != result)
         known.update((result.check, result) for result in results)
         self._schedule(EVERY_US, lambda: self._poll(host, life, wanted))
@@ -55,8 +56,8 @@ class EndpointChecks:
             self._deliver(host, EndpointsChecked(changed, (), routes=routes))
 
 
-def _result(host: Host, check: Check) -> CheckResult:
-    is_healthy = check.host == EXTERNAL_SERVER or any(_responds(host, item, check) for item in host.kernel.observe())
+def _result(host: Host, objects: tuple[KernelObject, ...], check: Check) -> CheckResult:
+    is_healthy = check.host == EXTERNAL_SERVER or any(_responds(host, item, check) for item in objects)
     return CheckResult(check, (check.host,) if is_healthy else (), "" if is_healthy else "connection refused")
 
 
