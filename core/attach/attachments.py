@@ -304,7 +304,7 @@ class Attachments(Component):
                 self._context.mark("attachments.kernel-refused")
                 self._context.refuse(pending.event.request, f"{refusal.why}; {refusal.hint}")
                 self._undo(attachment, pending)
-            elif self._interfaces.is_complete(attachment, pending.record):
+            elif self._interfaces.has_configured(attachment, pending.record, pending.got):
                 del self._attaching[attachment]
                 self._context.answer(pending.event.request, " ".join(str(cidr) for cidr in pending.got))
         for attachment, removal in tuple(self._detaching.items()):

@@ -158,6 +158,13 @@ class Interfaces:
         """Return whether a record is on disk, and the kernel has everything that belongs to it."""
         return self.durable(attachment) == record and self.is_up(attachment, record)
 
+    def has_configured(self, attachment: AttachmentId, record: AttachmentRecord, requested: Iterable[Cidr]) -> bool:
+        """Return whether a record is complete, apart from earlier addresses that other containers have taken."""
+        wanted = self._wanted(attachment, record) if self.durable(attachment) == record else None
+        if wanted is None or any(str(cidr) not in wanted.addresses for cidr in requested):
+            return False
+        return self.is_up(attachment, wanted)
+
     def kernel_state(self, attachment: AttachmentId) -> AttachmentRecord | None:
         """Return an attachment with the addresses that the kernel has; None while its interface is not up."""
         present = self.latest(attachment)

@@ -129,3 +129,19 @@ def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None
 
     assert not is_correct_at(46_000)
     assert is_correct_at(47_500)
+
+
+def test_a_container_that_has_lost_an_address_to_another_gets_further_ones() -> None:
+    scenario = build_scenario(
+        2,
+        70,
+        (15_000, actions.Attach(A, "one", ADDRESSES[0])),
+        (18_000, actions.Split((A,))),
+        (30_000, actions.Attach(B, "two", ADDRESSES[0])),
+        (35_000, actions.Heal()),
+        (65_000, actions.Move(A, "one", ADDRESSES[1])),
+    )
+    run = Run(scenario)
+    report = run.play()
+    assert (report.violation, report.skipped) == ("", ())
+    assert run.world.hosts[A].kernel.addresses_of(("one", "ethwe")) == (ADDRESSES[1],)
