@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from core.config import Recovered
 from core.effects import Persist
 from crdt.fact import Origin, StreamHead
-from crdt.store import Joined, Stale, Store
+from crdt.store import Equivocation, Joined, Stale, Store
 
 TAIL_MAX = 4096
 """Number of unsynced commits that triggers a checkpoint, as in a real WAL."""
@@ -250,7 +250,10 @@ class Disk:
     def _merge(self, store: Store, persist: Persist) -> None:
         for delta in persist.deltas:
             result = store.join(delta)
-            if not isinstance(result, Joined | Stale):
+            # After a restore, the peers' version of this host's stream can follow a commit of its own with the same
+            # number. The real journal also keeps the first of them.
+            is_fork = isinstance(result, Equivocation) and delta.origin.peer == self._peer and delta.since == 0
+            if not (isinstance(result, Joined | Stale) or is_fork):
                 raise BrokenJournal(f"{self._peer}: journal cannot be replayed: {result}")
         for origin in persist.dropped:
             store.drop(origin)

@@ -187,3 +187,13 @@ def test_wiped_disk_derives_a_new_incarnation_from_the_clock_even_if_it_is_behin
     disk.wipe()
     assert disk.recover(-500).origin == Origin("me", SECOND_LIFE)
     assert disk.recover(99).origin == Origin("me", SECOND_LIFE), "the incarnation is stable once chosen"
+
+
+def test_a_restored_host_keeps_its_own_version_of_a_stream_of_which_peers_have_another() -> None:
+    writer = Writer(Disk("me"))
+    writer.write()
+    theirs = Stream.empty(ME).append([Change("key/0", "kind.1", b"y")])
+    writer.disk.begin(Persist(Ticket(2), (theirs.delta(0),), (), True))
+    writer.disk.write()
+    assert [why for _, why in writer.disk.finish()] == [""]
+    assert writer.disk.head(ME) == writer.stream.head
