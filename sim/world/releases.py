@@ -37,6 +37,8 @@ EXTRAS = b"\xa4more" + b"\x07"
 EXTRA_COUNT = 2
 MAP, ARRAY, ENTRIES_MAX = 0x80, 0x90, 15
 """The type bytes of MessagePack's fixmap and fixarray, and their maximum number of entries."""
+LONG_FORMS = {MAP: 0xDE, ARRAY: 0xDC}
+"""The type bytes of map 16 and array 16, which are followed by the number of entries in two bytes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +86,7 @@ def install(host: Host, release: str) -> None:
 
 def is_ahead(fact: Fact) -> bool:
     """Return whether a fact has a kind or a field that the current version does not know."""
-    return fact.kind not in KINDS or (fact.body is not None and fact.body[1:].startswith(FIELD))
+    return fact.kind not in KINDS or (fact.body is not None and _has_extra_field(fact.body))
 
 
 def _newer(effect: Effect) -> Effect:
@@ -95,11 +97,13 @@ def _newer(effect: Effect) -> Effect:
 
 def _with_extra_field(change: Change) -> bytes | None:
     """Return a change's body with the extra field, or None for a deletion, an unknown kind, or if it has the field."""
-    if change.body is None or change.kind not in KINDS:
-        return None
-    if change.body[1:].startswith(FIELD):
+    if change.body is None or change.kind not in KINDS or _has_extra_field(change.body):
         return None
     return _with_entries(change.body, MAP, 1, FIELD, is_first=True)
+
+
+def _has_extra_field(body: bytes) -> bool:
+    return _count_and_entries(body, MAP)[1].startswith(FIELD)
 
 
 def _future_change(number: int) -> Change:
@@ -122,11 +126,18 @@ def _recode_with_extras(message: Message) -> Message:
 
 
 def _with_entries(packed: bytes, kind: int, count: int, entries: bytes, *, is_first: bool) -> bytes:
-    """Prepend or append entries to a MessagePack fixmap or fixarray."""
-    total = packed[0] - kind + count
-    assert 0 <= total <= ENTRIES_MAX, "our maps and arrays use the short form"
-    head = bytes((kind + total,))
-    return head + entries + packed[1:] if is_first else head + packed[1:] + entries
+    """Prepend or append entries to a MessagePack map or array."""
+    present_count, present = _count_and_entries(packed, kind)
+    total = present_count + count
+    head = bytes((kind + total,)) if total <= ENTRIES_MAX else bytes((LONG_FORMS[kind],)) + total.to_bytes(2, "big")
+    return head + entries + present if is_first else head + present + entries
+
+
+def _count_and_entries(packed: bytes, kind: int) -> tuple[int, bytes]:
+    """Split a MessagePack map or array into the number of its entries and their bytes."""
+    if packed[0] == LONG_FORMS[kind]:
+        return int.from_bytes(packed[1:3], "big"), packed[3:]
+    return packed[0] - kind, packed[1:]
 
 
 RELEASES: dict[str, Release] = {

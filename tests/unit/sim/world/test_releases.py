@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import msgpack
 import pytest
 
 from core.events import LinkDown, Received
@@ -9,11 +10,11 @@ from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, parse
 from core.protocol.messages import PROTOCOL_MAX, Hello
 from core.replica import Replica
-from crdt.fact import Fact
+from crdt.fact import Change, Fact
 from sim.actions import AllocateAddresses, Attach, Detach, Kill, Split, Start, Upgrade
 from sim.scenario import HostSpec
 from sim.world.names import NEXT, TODAY
-from sim.world.releases import FIELD, MOOD_KIND, MOODS, RELEASES, VERSION, is_ahead
+from sim.world.releases import FIELD, MOOD_KIND, MOODS, RELEASES, VERSION, _with_extra_field, is_ahead
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)), HostSpec("c", (B,), release=NEXT))
@@ -114,3 +115,12 @@ def test_is_ahead_detects_only_unknown_fact_types_and_fields() -> None:
     assert is_ahead(Fact(1, "x", "peer.1", b"\x81" + FIELD))
     assert not is_ahead(Fact(1, "x", "peer.1", b"\x81\xa4port\x01"))
     assert not is_ahead(Fact(1, "x", "peer.1", None))
+
+
+@pytest.mark.parametrize("count", [14, 15, 16])
+def test_a_record_with_many_fields_gets_the_extra_one(count: int) -> None:
+    fields = {f"field{number}": number for number in range(count)}
+    body = _with_extra_field(Change("x", "peer.1", msgpack.packb(fields)))
+    assert list(msgpack.unpackb(body)) == ["hue", *fields]
+    assert is_ahead(Fact(1, "x", "peer.1", body))
+    assert _with_extra_field(Change("x", "peer.1", body)) is None
