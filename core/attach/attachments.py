@@ -506,7 +506,7 @@ class Attachments(Component):
             left = tuple(text for text in record.addresses if text not in removal.addresses)
             if left:
                 record = replace(record, addresses=left, why="detach", at_ms=self._context.at.wall_ms)
-                self._context.write(put(attachment_key(*attachment), record))
+                self._interfaces.reduce(attachment, record)
             else:
                 self._forget(attachment)
             if attachment == EXPOSED:

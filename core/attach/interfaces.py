@@ -18,7 +18,7 @@ from core.attach.status import AttachmentStatus
 from core.context import Context
 from core.events import AttachRequested
 from core.facts.keys import attachment_key, read_attachment_key
-from core.facts.types import AttachmentRecord, gone, parse
+from core.facts.types import AttachmentRecord, gone, parse, put
 from core.kernel.desired_interfaces import attachment_objects, host_side_ifname
 from core.kernel.ifnames_and_macs import mac_of
 from core.kernel.nat_objects import BridgeAddress
@@ -58,7 +58,8 @@ class Interfaces:
         self._exposure = exposure
         self._policy = policy
         self.settings = InterfaceSettings(context)
-        self._deleted: dict[AttachmentId, FactPosition] = {}
+        self._outdated: dict[AttachmentId, tuple[FactPosition, AttachmentRecord | None]] = {}
+        """The records on disk from which addresses are about to be deleted, with what remains of them."""
         self.detaching: dict[AttachmentId, PendingDetach] = {}
         """Interfaces whose addresses are being removed. `Attachments` maintains this map."""
         self._in_progress: dict[AttachmentId, ContainerVeth] = {}
@@ -81,29 +82,39 @@ class Interfaces:
             yield *read_attachment_key(key), record
 
     def durable(self, attachment: AttachmentId) -> AttachmentRecord | None:
-        """Return the record of an interface that is on disk, unless it is about to be deleted.
+        """Return the record of an interface that is on disk, without what is about to be deleted.
 
-        A container that comes back at once may get the same record as before. That record is not on disk yet: the
-        deletion of the earlier one comes first.
+        A container or an address that comes back at once may get the same record as before. That record is not on disk
+        yet: the deletion of the earlier one comes first.
         """
-        record = self._find(attachment)
-        if record is None or self._deleted.get(attachment) == record[0]:
+        found, outdated = self._find(attachment), self._outdated.get(attachment)
+        if found is None:
             return None
-        self._deleted.pop(attachment, None)
-        return record[1]
+        if outdated is not None and outdated[0] == found[0]:
+            return outdated[1]
+        self._outdated.pop(attachment, None)
+        return found[1]
+
+    def reduce(self, attachment: AttachmentId, record: AttachmentRecord) -> None:
+        """Write an interface's record with fewer addresses. From now on, the journal's other addresses are ignored."""
+        found, durable = self._find(attachment), self.durable(attachment)
+        if found is not None and durable is not None:
+            left = tuple(text for text in durable.addresses if text in record.addresses)
+            self._outdated[attachment] = (found[0], replace(durable, addresses=left))
+        self._context.write(put(attachment_key(*attachment), record))
 
     def forget(self, attachment: AttachmentId) -> None:
         """Delete an interface's record. From now on, the copy in the journal is ignored."""
         record = self._find(attachment)
         if record is not None:
-            self._deleted[attachment] = record[0]
+            self._outdated[attachment] = (record[0], None)
         self._context.write(gone(attachment_key(*attachment), AttachmentRecord))
         self.settings.forget(attachment)
 
     def settle(self) -> None:
         """Forget the deletions that have reached the disk."""
-        for attachment in tuple(self._deleted):
-            self._find(attachment)
+        for attachment in tuple(self._outdated):
+            self.durable(attachment)
 
     # The kernel.
 
@@ -265,6 +276,6 @@ class Interfaces:
         fact = None if stream is None else stream.get(attachment_key(*attachment))
         record = None if fact is None or fact.body is None else parse(fact.kind, fact.body)
         if stream is None or fact is None or not isinstance(record, AttachmentRecord):
-            self._deleted.pop(attachment, None)
+            self._outdated.pop(attachment, None)
             return None
         return (stream.origin, fact.seq), record

@@ -82,3 +82,13 @@ def test_detached_address_is_not_restored_while_the_commit_is_pending() -> None:
     host.settle()
     addresses_in_kernel = [item.cidr for item in host.kernel.observe() if isinstance(item, ContainerAddress)]
     assert addresses_in_kernel == ["192.168.7.7/24"], "the detached address is not restored from the journal"
+
+
+def test_an_address_that_returns_at_once_waits_for_the_new_record_to_be_saved() -> None:
+    host = Host()
+    host.attach("net:default", "192.168.7.7/24")
+    host.book.is_disk_healthy = False
+    host.detach("192.168.7.7/24")
+    host.attach("192.168.7.7/24", number=3)
+    addresses_in_kernel = [item.cidr for item in host.kernel.observe() if isinstance(item, ContainerAddress)]
+    assert addresses_in_kernel == ["10.32.0.1/24"], "the journal is about to lose the old record with that address"
