@@ -146,8 +146,11 @@ def test_v1beta1_cluster_policies_are_watched_without_an_alarm() -> None:
 
 @pytest.mark.parametrize("hint", [ClusterPolicyHints(is_writer=True), ClusterPolicyHints(copies=("policy//p",))])
 def test_large_cluster_node_polls_for_the_crd_only_as_writer_or_if_a_copy_appears(
-    hint: ClusterPolicyHints,
+    hint: ClusterPolicyHints, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # On a busy machine, the failed request would be retried before its watcher is cancelled, and count as a poll.
+    monkeypatch.setattr(watcher, "RETRY_S", UNIT_TIMEOUT_S)
+
     async def run() -> None:
         server, events, checks = Server(NOT_FOUND, NOT_FOUND), asyncio.Queue[PoliciesListed](), asyncio.Queue[None]()
         current = ClusterPolicyHints()
