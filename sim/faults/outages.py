@@ -58,7 +58,7 @@ class Repair(Action):
 
 
 def outage(context: GeneratorContext) -> Iterator[Action]:
-    """Repair the paths, start the hosts that must converge, and schedule the partition."""
+    """Repair everything or only the paths, start the hosts that must converge, and schedule the partition."""
     simulation = context.simulation
     context.later(CUT_MS, partial(_partition, context))
     yield Repair() if context.entropy.random() < REPAIR_PROBABILITY else Heal()

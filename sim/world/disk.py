@@ -112,11 +112,6 @@ class Disk:
 
     # Reading.
 
-    def repair(self) -> None:
-        """Make the disk writable and fast again."""
-        self.is_full = self.is_read_only = False
-        self.slow_us = 0
-
     def head(self, origin: Origin) -> StreamHead | None:
         """Return the head of a stream that would survive a power failure, if the disk honours fsync."""
         return self._synced.head(origin)
@@ -160,6 +155,11 @@ class Disk:
                 kept = []
         self._tail, self._waiting, self._in_progress = kept, [], []
         self._checkpoint()
+
+    def repair(self) -> None:
+        """Make the disk writable and fast again."""
+        self.is_full = self.is_read_only = False
+        self.slow_us = 0
 
     def lie(self, is_lying: bool) -> None:
         """Start ignoring fsync, or flush the cache and honour it again."""
