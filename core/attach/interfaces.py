@@ -165,12 +165,11 @@ class Interfaces:
         """Return whether the kernel has everything that belongs to a record."""
         return not self._context.config.datapath or all(map(self._reconciler.has, self._objects(attachment, record)))
 
-    def is_complete(self, attachment: AttachmentId, record: AttachmentRecord) -> bool:
-        """Return whether a record is on disk, and the kernel has everything that belongs to it."""
-        return self.durable(attachment) == record and self.is_up(attachment, record)
-
     def has_configured(self, attachment: AttachmentId, record: AttachmentRecord, requested: Iterable[Cidr]) -> bool:
-        """Return whether a record is complete, apart from earlier addresses that other containers have taken."""
+        """Return whether a record is on disk, and the kernel has everything that belongs to it.
+
+        Addresses that other containers have taken may be missing, unless they are `requested`.
+        """
         wanted = self._wanted(attachment, record) if self.durable(attachment) == record else None
         if wanted is None or any(str(cidr) not in wanted.addresses for cidr in requested):
             return False

@@ -83,10 +83,10 @@ class Renumbering(Component):
         """
         why = Reason(cause, (Mark.RENUMBERED,), f"in place of {address_text(old.address)}")
         leases = self._allocator.leases
-        records = (leases.record(ident, cidr.address) for cidr in leases.of(ident))
-        if any(record is not None and record.why.text == why.text for record in records):
+        held = ((cidr, leases.record(ident, cidr.address)) for cidr in leases.of(ident))
+        if replacements := [cidr for cidr, lease in held if lease is not None and lease.why.text == why.text]:
             for attachment, record in self._interfaces_with(ident, old).items():
-                if self._interfaces.is_complete(attachment, record):
+                if self._interfaces.has_configured(attachment, record, replacements):
                     self._attachments.detach(DetachRequested(NOBODY, *attachment, (str(old),)))
         elif (rival := self._rival(old.address)) is not None and self._interfaces_with(ident, old):
             self._requested.add(old.address)

@@ -22,6 +22,7 @@ from sim.actions import (
     Heal,
     HostIndex,
     Kill,
+    Move,
     Reinstall,
     Split,
     Start,
@@ -115,6 +116,15 @@ def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> No
     reconnect(network)
     (item,) = network.run.world.hosts[H0].kernel.exposed()
     assert item.cidr == f"{network.address(H0, 'weave:expose')}/12" != "10.32.0.2/12"
+
+
+def test_container_that_has_lost_a_manual_address_is_renumbered_too() -> None:
+    network = reinstalled()
+    network.do(Move(H0, "yields", "10.2.1.7/24"), then_s=1)
+    network.do(Attach(H0, "successor", "10.2.1.7/24"), then_s=1)
+    reconnect(network)
+    (address,) = network.run.world.hosts[H0].kernel.addresses_of(("yields", "ethwe"))
+    assert address not in ("10.32.0.2/12", "10.2.1.7/24")
 
 
 def test_renumbering_waits_until_the_other_holder_of_the_address_is_back() -> None:
