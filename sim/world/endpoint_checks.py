@@ -38,20 +38,20 @@ class EndpointChecks:
         self._wanted[host.index] = wanted
         self._known[host.index] = {}
         life = host.life
-        self._schedule(host.entropy.randint(*FIRST_US), lambda: self._poll(host, life, wanted))
+        self._schedule(host.entropy.randint(*FIRST_US), lambda: self._poll(host, life, wanted, is_first=True))
 
-    def _poll(self, host: Host, life: int, wanted: CheckEndpoints) -> None:
+    def _poll(self, host: Host, life: int, wanted: CheckEndpoints, *, is_first: bool = False) -> None:
         if host.life != life or self._wanted[host.index] is not wanted:
             return
         if not (wanted.checks or wanted.ports or wanted.subnets):
             return
-        known, is_first = self._known[host.index], not self._known[host.index]
+        known = self._known[host.index]
         objects = host.kernel.observe() if wanted.checks else ()
         results = [_result(host, objects, check) for check in wanted.checks]
         changed = tuple(result for result in results if known.get(result.check) != result)
         known.update((result.check, result) for result in results)
         self._schedule(EVERY_US, lambda: self._poll(host, life, wanted))
-        if changed or (is_first and not wanted.checks):
+        if changed or is_first:
             routes = tuple((subnet, "") for subnet in wanted.subnets)
             self._deliver(host, EndpointsChecked(changed, (), routes=routes))
 

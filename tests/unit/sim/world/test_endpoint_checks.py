@@ -26,3 +26,11 @@ def test_all_results_are_reported_first_and_then_only_changes_until_the_agent_ex
     network.wait(3_000)
     reports = [[(result.check, bool(result.addresses)) for result in event.results] for event in events]
     assert reports == [[(CONTAINER, True), (NOBODY, False)], [(CONTAINER, False)]]
+
+
+def test_ports_without_endpoints_are_reported_once() -> None:
+    network, events = SimulatedNetwork(ONE), []
+    checks = EndpointChecks(network.world.schedule, lambda _, event: events.append(event))
+    checks.set_endpoints(network.world.hosts[A], CheckEndpoints((), (("tcp", 80),)))
+    network.wait(5_000)
+    assert len(events) == 1
