@@ -123,7 +123,8 @@ class _World:
     def is_as_placed(self) -> bool | None:
         """Return whether all hosts agree, and run what they have placed; or nothing runs at all."""
         if not any(map(self._running, SERVICES)):
-            return True
+            # Nobody has stopped the containers that were lost with a former host, so a warning may be right.
+            return None if self._simulation.former_names else True
         if self._agreed is None or any(self._running(name) != self._placed(name) for name in (DATABASE, WEB)):
             return False
         for host, it in self._containers:

@@ -126,3 +126,12 @@ def test_a_predecessors_names_go_before_the_project_is_placed_on_its_successor(n
     del network.simulation.docker.declared[A]
     reinstall_database_host(network)
     assert not keeps_database(network, B)
+
+
+def test_a_project_that_has_lost_its_last_container_to_a_reinstall_is_reported(network: SimulatedNetwork) -> None:
+    network.perform(StopPluginContainer(B, f"{WEB}1", is_kept=True))
+    network.wait(5_000)
+    reinstall_database_host(network)
+    replica = network.world.hosts[C].replica
+    assert project_view(replica.describe(Instant(0, 0)), replica.facts).problems
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
