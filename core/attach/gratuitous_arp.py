@@ -89,7 +89,7 @@ class GratuitousArp(Component):
     previous holder may need a moment to remove the address.
     """
 
-    timers = (TIMER,)
+    timers = (ROUND, MORE, AGAIN)
 
     def __init__(self, context: Context, interfaces: Interfaces) -> None:
         self._context = context

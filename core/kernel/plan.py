@@ -49,6 +49,7 @@ AttachmentId = tuple[str, str]
 """The container ID and the interface name inside the container."""
 EXPOSED: AttachmentId = (EXPOSED_HOLDER, "weave")
 """The attachment of the host itself (`weave expose`). Its interface is the bridge, whatever the bridge's name."""
+ContainerObject = ContainerVeth | LibnetworkVeth | ContainerAddress | PolicyPort | ContainerRoute | ContainerLinkUp
 
 
 def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, may_remove: bool) -> tuple[Op, ...]:
@@ -113,9 +114,7 @@ def needs_overlay_firewall(op: Op) -> bool:
 
 def attachment_of(item: KernelObject) -> AttachmentId | None:
     """Return the attachment that an object belongs to; None for the host's own objects."""
-    if isinstance(
-        item, ContainerVeth | LibnetworkVeth | ContainerAddress | PolicyPort | ContainerRoute | ContainerLinkUp
-    ):
+    if isinstance(item, ContainerObject):
         return (item.container, item.ifname)
     if isinstance(item, NatRules | BridgeAddress):
         return EXPOSED
