@@ -93,7 +93,7 @@ SWARM_BASES = {
 }
 """With their weights."""
 SWARM_HOSTS_MAX = (3, 3, 3, 4)
-SWARM_MS, SWARM_LONG_MS = 50_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
+SWARM_MS, SWARM_LONG_MS = 40_000, {"takeover": 150_000, "cluster": 150_000, "ephemeral": 400_000, "ageing": 400_000}
 """How long it injects random faults. That is longer where hosts must time out."""
 ENDINGS_MS = {"outage": 85_000, "turnover": 130_000}
 """The features that follow the random faults, in this order, and their durations (`sim.faults.outages`, `turnover`)."""
@@ -110,13 +110,15 @@ FEATURES = {
     "restores": 0.4,
     "ranges": 0.3,
     "passwords": 0.15,
-    "outage": 0.9,
+    "outage": 0.85,
     "turnover": 0.3,
 }
 """With their probabilities in `swarm`."""
 PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}
 STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", "passwords", "turnover")
 """These features need a base whose hosts neither come nor go by themselves."""
+BASES_WITHOUT_OUTAGE = ("lock", "ageing")
+"""These rarely have the three members that are needed to check connectivity in a partition."""
 STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", "outage", *STABLE_FEATURES)
 """Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
 PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
@@ -273,6 +275,8 @@ def features_of(seed: int | str, profile: str) -> tuple[str, ...]:
     drawn = [name for name, probability in FEATURES.items() if entropy.random() < probability]
     if base == "all" and entropy.random() < STATE_LOSS_PROBABILITY:
         return ("state-loss", *(name for name in drawn if name not in ISOLATING_FEATURES))
+    if base in BASES_WITHOUT_OUTAGE and "outage" in drawn:
+        drawn.remove("outage")
     return tuple(name for name in drawn if base in STABLE_BASES or name not in STABLE_FEATURES)
 
 

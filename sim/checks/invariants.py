@@ -332,19 +332,19 @@ class Checks:
             problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
-        problems.extend(self._names.unfinished(replicas))
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._ephemeral.unfinished(replicas))
         problems.extend(self._purge.unfinished(replicas))
         problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
+        if problems and not is_exhaustive:
+            return problems
+        problems.extend(self._names.unfinished(replicas))
         problems.extend(self._revisions.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(self._networks.unfinished(replicas))
         problems.extend(misplaced_addresses(members, self._expected))
-        if problems and not is_exhaustive:
-            return problems
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(projects.unfinished(self._simulation, replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
