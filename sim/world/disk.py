@@ -58,6 +58,7 @@ class Disk:
         self.torn_count = 0
         """Number of torn records that recovery dropped."""
         self._peer = peer
+        self._first_lifetime = self.lifetime
         self._incarnation = 1
         self._synced = Store()
         self._backup = (1, Store())
@@ -253,7 +254,8 @@ class Disk:
             # After a restore, the peers' version of this host's stream can follow a commit of its own with the same
             # number. The real journal also keeps the first of them.
             is_fork = isinstance(result, Equivocation) and delta.origin.peer == self._peer and delta.since == 0
-            if not (isinstance(result, Joined | Stale) or is_fork):
+            has_lost_state = self.lifetime is not self._first_lifetime
+            if not (isinstance(result, Joined | Stale) or (is_fork and has_lost_state)):
                 raise BrokenJournal(f"{self._peer}: journal cannot be replayed: {result}")
         for origin in persist.dropped:
             store.drop(origin)

@@ -10,7 +10,7 @@ from core.effects import Persist
 from core.types import Ticket
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
-from sim.world.disk import FULL, READ_ONLY, SECOND_LIFE, Disk
+from sim.world.disk import FULL, READ_ONLY, SECOND_LIFE, BrokenJournal, Disk
 
 ME, OTHER = Origin("me", 1), Origin("other", 1)
 
@@ -189,11 +189,26 @@ def test_wiped_disk_derives_a_new_incarnation_from_the_clock_even_if_it_is_behin
     assert disk.recover(99).origin == Origin("me", SECOND_LIFE), "the incarnation is stable once chosen"
 
 
-def test_a_restored_host_keeps_its_own_version_of_a_stream_of_which_peers_have_another() -> None:
-    writer = Writer(Disk("me"))
+def receive_fork(disk: Disk) -> Writer:
+    """Commit a fact, and begin to write the peers' version of the stream, which has another with that number."""
+    writer = Writer(disk)
     writer.write()
     theirs = Stream.empty(ME).append([Change("key/0", "kind.1", b"y")])
     writer.disk.begin(Persist(Ticket(2), (theirs.delta(0),), (), True))
     writer.disk.write()
-    assert [why for _, why in writer.disk.finish()] == [""]
-    assert writer.disk.head(ME) == writer.stream.head
+    return writer
+
+
+def test_a_restored_host_keeps_its_own_version_of_a_stream_of_which_peers_have_another() -> None:
+    disk = Disk("me")
+    disk.roll_back()
+    writer = receive_fork(disk)
+    assert [why for _, why in disk.finish()] == [""]
+    assert disk.head(ME) == writer.stream.head
+
+
+def test_a_fork_breaks_a_journal_that_has_lost_nothing() -> None:
+    disk = Disk("me")
+    receive_fork(disk)
+    with pytest.raises(BrokenJournal):
+        disk.finish()
