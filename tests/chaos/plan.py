@@ -33,11 +33,8 @@ class Step:
     """For a new container."""
     seed: int
 
-    def command(self, containers: Sequence[Container], round_number: int, *, may_update: bool) -> str:
-        """Return a command that is valid for the container in this slot, or that creates one.
-
-        The updater is safe only without version 0.9.0, which derives MAC addresses from IP addresses.
-        """
+    def command(self, containers: Sequence[Container], round_number: int) -> str:
+        """Return a command that is valid for the container in this slot, or that creates one."""
         rng, prefix = Random(self.seed), f"{self.host}-slot{self.slot}-"
         new_name = f"{prefix}{round_number}"
         container = next((container for container in containers if container.name.startswith(prefix)), None)
@@ -54,7 +51,7 @@ class Step:
             choices += [f"network connect --alias={container.role} {attachment.network} {name}"] * 4
         elif container.status == "running":
             # Docker 20.10 creates a container on one network only.
-            if may_update and list(container.networks) == [attachment.network] and rng.random() < UPDATED_SHARE:
+            if list(container.networks) == [attachment.network] and rng.random() < UPDATED_SHARE:
                 return f"{UPDATER} {name}"
             choices += [f"{verb} {name}" for verb in ("stop", "kill", "restart", "restart", "pause")]
             choices += [f"network {'disconnect' if 'local' in container.networks else 'connect'} local {name}"]

@@ -54,7 +54,7 @@ class _Run:
                 results = []
                 for step in round_.steps:
                     host = cluster.hosts[step.host]
-                    command = step.command(containers, number, may_update=self._plan.previous_host is None)
+                    command = step.command(containers, number)
                     results.append(pool.submit(_run_command, host, command, step.delay_s))
                 # A machine dies with the thread that booted it, so the fault runs in this one.
                 time.sleep(round_.delay_s)
