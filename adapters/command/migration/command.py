@@ -13,12 +13,15 @@ from pathlib import Path
 
 from adapters.command.arguments import Arguments
 from adapters.command.common import runtime_directory
+from adapters.command.launch.daemon import READY_TIMEOUT_S
 from adapters.command.migration import finish, from_files, gateway, leftovers, move, revert
 from adapters.command.migration.checklist import FORCE
+from adapters.command.migration.host import wait_until_empty
 from adapters.command.migration.report_files import read_ps, read_report, report_text
 from adapters.shared.command_line import Failure, ensure_root, protect_files
 from adapters.shared.docker.client import DockerError
 from adapters.shared.weave_net.api import RouterError
+from adapters.shared.weave_net.handover import is_launching
 from core.defaults import PROXY_PORT, PROXY_SOCKET
 
 STEPS = ("--first", "--finish", "--clean", "--revert", "--names", "--connect")
@@ -89,11 +92,17 @@ def _run_step(step: str, parsed: Arguments) -> int:
 
 @contextlib.contextmanager
 def _alone() -> Iterator[None]:
-    """Keep a second `weave import` on this host out. Raises: Failure."""
+    """Keep a second `weave import` on this host out, and wait for what a killed one has started. Raises: Failure."""
     runtime_directory().mkdir(parents=True, exist_ok=True, mode=0o700)
     with (runtime_directory() / "import.lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             raise Failure("another 'weave import' is running on this host; wait for it") from error
+        if why := wait_until_empty(_orphaned_launch, READY_TIMEOUT_S):
+            raise Failure(f"{why}; nothing was changed, so try again later")
         yield
+
+
+def _orphaned_launch() -> str:
+    return "an interrupted 'weave import' is still launching an agent" if is_launching(runtime_directory()) else ""

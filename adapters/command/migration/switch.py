@@ -8,6 +8,7 @@ range to another host, and both networks would allocate from that range. Traffic
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import ipaddress
 import json
 import os
@@ -101,14 +102,7 @@ class _Launch:
             self._path.unlink(missing_ok=True)
             with socket.create_server(str(self._path), family=socket.AF_UNIX) as listener:
                 stack.callback(self._path.unlink, missing_ok=True)
-                self._process = subprocess.Popen(
-                    (*WEAVE, "launch", *self._args),
-                    env=self._env,
-                    stdin=subprocess.DEVNULL,
-                    stdout=subprocess.DEVNULL,
-                    stderr=self._output,
-                    start_new_session=True,
-                )
+                self._process = self._start()
                 stack.callback(self._process.wait)
                 # Also after Control-C: an agent that finds no listener would start beside the router.
                 with uninterrupted() as signals:
@@ -132,6 +126,19 @@ class _Launch:
         for line in self._messages().splitlines():
             if line.startswith("WARNING"):
                 log(line)
+
+    def _start(self) -> subprocess.Popen[bytes]:
+        """Run the command in a shell that holds the lock as its input, so that the agent does not inherit it."""
+        with (runtime_directory() / handover.LAUNCH_LOCK).open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            return subprocess.Popen(
+                ("sh", "-c", '"$@" </dev/null; exit $?', "sh", *WEAVE, "launch", *self._args),
+                env=self._env,
+                stdin=lock,
+                stdout=subprocess.DEVNULL,
+                stderr=self._output,
+                start_new_session=True,
+            )
 
     def _messages(self) -> str:
         self._output.seek(0)

@@ -5,17 +5,20 @@ the agent while the router still forwards traffic. That shortens the traffic int
 cannot run before anything has changed.
 
 `weave import` listens on a Unix socket. If the agent can connect to that socket, it waits for one byte, which the
-command sends after it has stopped the router. If the command dies first, the agent does not start. If nothing listens
-on the socket, no migration is in progress, and the agent starts at once.
+command sends after it has stopped the router. If the command dies first, the agent does not start.
+
+The command may also die before the agent has connected. Its `weave launch` then keeps running, and keeps a file locked.
+If nothing listens on the socket and that file is not locked, no migration is in progress, and the agent starts at once.
 """
 
 from __future__ import annotations
 
+import fcntl
 import socket
 from collections.abc import Callable
 from pathlib import Path
 
-SOCKET = "import.sock"
+SOCKET, LAUNCH_LOCK = "import.sock", "import-launch.lock"
 """In the runtime directory."""
 PROCEED = b"1"
 
@@ -29,9 +32,19 @@ def await_turn(runtime: Path, preload: Callable[[], None] = lambda: None) -> boo
         try:
             connection.connect(str(runtime / SOCKET))
         except OSError:
-            return True
+            return not is_launching(runtime)
         preload()
         try:
             return connection.recv(1) == PROCEED
         except ConnectionError:
             return False
+
+
+def is_launching(runtime: Path) -> bool:
+    """Return whether a `weave launch` that `weave import` has started is still running."""
+    try:
+        with (runtime / LAUNCH_LOCK).open() as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
