@@ -176,6 +176,7 @@ def test_failed_import_rolls_back_and_an_interrupted_one_can_be_resumed(network:
     assert (failed.returncode, "remains on Weave Net" in failed.stderr) == (1, True), failed.stderr
     host1.run("iptables -D INPUT -s 192.0.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
     assert "weave script" in host3.run("weave version")
+    assert host2.address in host3.run("curl -s 127.0.0.1:6784/status/targets")
     assert host3.run("systemctl is-enabled weave; systemctl is-active weave").split() == ["enabled", "active"]
     network.check_addresses()
     network.check_reachable("p3", ["p1", "p2"])

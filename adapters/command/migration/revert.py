@@ -55,6 +55,9 @@ def roll_back(router: Router, saved: State) -> None:
         router.start()
         _connect_ports(saved)
         _restore_names_and_exposure(router.api, saved)
+        # The peers with which it was launched may have been migrated, and the other routers have stopped dialling it.
+        for address in gateway.addresses_of_others(saved.old):
+            router.api.request("POST", "/connect", peer=address)
     elif not router.is_running:
         router.start()
     gateway.remove()
