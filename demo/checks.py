@@ -132,11 +132,13 @@ class Demo:
     def ping_all(self, text: str) -> None:
         """Ping every container from every other, concurrently."""
         pairs = [(a, b) for a in self.addresses for b in self.addresses if a != b]
-        running = [(a, b, self.lab.start(a, "ping", "-c3", "-i0.2", "-W1", "-q", self.addresses[b])) for a, b in pairs]
+        # Without a deadline, ping gives its last reply only one interval, which a busy machine can exceed.
+        running = [(a, b, self.lab.start(a, "ping", "-n", "-c3", "-i0.2", "-w30", self.addresses[b])) for a, b in pairs]
         lost = []
         for a, b, process in running:
             output, _ = process.communicate(timeout=TIMEOUT_S)
-            if "3 received" not in output or "duplicates" in output:
+            answered = set(re.findall(r"icmp_seq=(\d+) ttl", output))
+            if not {"1", "2", "3"} <= answered or "duplicates" in output:
                 lost.append(f"{a}→{b}")
         self.check(f"{text} ({len(pairs)} pairs)", not lost, f"failed: {' '.join(lost)}" if lost else "0 lost")
 
