@@ -127,6 +127,9 @@ class _World:
             return None if self._simulation.former_names else True
         if self._agreed is None or any(self._running(name) != self._placed(name) for name in (DATABASE, WEB)):
             return False
+        if len(set(self._agreed.placement)) > sum(len(self._placed(name)) for name in SERVICES):
+            # A service is placed on a host that is gone.
+            return False
         for host, it in self._containers:
             if it.service != JOB and it.state == STOPPED and host in self._placed(it.service):
                 return False

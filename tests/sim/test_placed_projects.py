@@ -16,6 +16,7 @@ from sim.actions import (
     PruneContainers,
     Reinstall,
     RemovePeers,
+    Retire,
     RollBack,
     Split,
     Start,
@@ -135,3 +136,16 @@ def test_a_project_that_has_lost_its_last_container_to_a_reinstall_is_reported(n
     replica = network.world.hosts[C].replica
     assert project_view(replica.describe(Instant(0, 0)), replica.facts).problems
     assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
+
+
+@pytest.mark.parametrize("with_reset", [False, True])
+@pytest.mark.parametrize("lost", [DATABASE, WEB])
+def test_a_placement_on_a_retired_host_violates_no_invariant(
+    network: SimulatedNetwork, lost: str, with_reset: bool
+) -> None:
+    database, web = (C, (B,)) if lost == DATABASE else (A, (B, C))
+    if lost == DATABASE:
+        network.perform(*(StopPluginContainer(A, f"{service}1") for service in (DATABASE, JOB)))
+    assert all(network.perform(*(PlaceProject(host, database, web) for host in (A, B)), Retire(C, with_reset)))
+    network.wait(70_000)
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts[:C]])) == []
