@@ -288,6 +288,11 @@ def swarm(seed: int | str) -> Scenario:
     # Two hosts can be checked during a partition only if there is a third to cut off.
     hosts_min = 3 if "outage" in features else 2
     scenario = next(item for item in candidates if item.kernels and hosts_min <= len(item.hosts) <= hosts_max)
+    if "turnover" in features and base == "all":
+        # All hosts have joined with the first one's token, so without it they depend on the addresses they remember.
+        first, *joined = scenario.hosts
+        hosts = (replace(first, targets=()), *(replace(host, targets=(HostIndex(0),)) for host in joined))
+        scenario = replace(scenario, hosts=hosts, walls=())
     if "restores" in features:
         # The first host is a server that dials no peer.
         scenario = replace(scenario, hosts=(replace(scenario.hosts[0], targets=()), *scenario.hosts[1:]))

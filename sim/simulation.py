@@ -178,9 +178,10 @@ class Simulation:
 
     def can_find(self, host: Host, other: Host) -> bool:
         """Return whether a host can dial another without a third: it was given the address, or must remember it."""
-        return self.can_dial(host, other) and (self._has_target(host, other) or self._remembers(host, other))
+        return self.can_dial(host, other) and (self.has_target(host, other) or self._remembers(host, other))
 
-    def _has_target(self, host: Host, other: Host) -> bool:
+    def has_target(self, host: Host, other: Host) -> bool:
+        """Return whether the operator or Kubernetes has given a host the present address of another."""
         specs = self.scenario.hosts
         is_listed = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
         address = self.world.network.addresses.own(other.index)

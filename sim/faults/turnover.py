@@ -30,6 +30,10 @@ REMOVAL_MS = (65_000, 70_000)
 REBOOT_MS = (90_000, 93_000)
 """Time from the change until the records of the former host have been purged."""
 
+Change = Callable[[GeneratorContext, Host, list[Host]], Iterator[Action]]
+"""Yields the steps that change a host, given the other members."""
+Dials = Callable[[Host, Host], bool]
+
 
 @dataclass(frozen=True, slots=True)
 class Retire(HostAction):
@@ -126,17 +130,25 @@ def _change(context: GeneratorContext) -> Iterator[Action]:
     members = [simulation.world.hosts[index] for index in simulation.scenario.members()]
     if any(host.replica is None for host in members):
         return
-    for host in entropy.sample(members, len(members)):
+    possible = list(_survivable(simulation, members, simulation.can_find))
+    # These changes test no remembered address, so they are the second choice.
+    easy = list(_survivable(simulation, members, partial(_dials_target, simulation)))
+    if possible:
+        change, index = entropy.choice([item for item in possible if item not in easy] or possible)
+        context.later(REBOOT_MS, partial(_reboot, context))
+        yield from change(context, simulation.world.hosts[index], [host for host in members if host.index != index])
+
+
+def _survivable(simulation: Simulation, members: list[Host], dials: Dials) -> Iterator[tuple[Change, int]]:
+    """Yield each change, with its host, after which the members still form one network."""
+    for host in members:
         others = [other for other in members if other is not host]
-        changes: list[Callable[[GeneratorContext, Host, list[Host]], Iterator[Action]]] = []
-        if _are_connected(members, partial(_dials_other_than, simulation, host)):
-            changes.append(_renumber)
-        if len(others) > 1 and _are_connected(others, simulation.can_find):
-            changes += (_retire, _replace)
-        if changes:
-            context.later(REBOOT_MS, partial(_reboot, context))
-            yield from entropy.choice(changes)(context, host, others)
-            return
+        if _are_connected(members, partial(_dials_other_than, dials, host)):
+            yield _renumber, host.index
+        if len(others) > 1 and _are_connected(others, dials):
+            yield _retire, host.index
+            if not simulation.scenario.host_keys:
+                yield _replace, host.index
 
 
 def _renumber(_context: GeneratorContext, host: Host, _others: list[Host]) -> Iterator[Action]:
@@ -174,11 +186,15 @@ def _reboot(context: GeneratorContext) -> Iterator[Action]:
         context.later(DOWN_MS, starting(host))
 
 
-def _dials_other_than(simulation: Simulation, renumbered: Host, host: Host, other: Host) -> bool:
-    return other is not renumbered and simulation.can_find(host, other)
+def _dials_target(simulation: Simulation, host: Host, other: Host) -> bool:
+    return simulation.can_dial(host, other) and simulation.has_target(host, other)
 
 
-def _are_connected(hosts: list[Host], dials: Callable[[Host, Host], bool]) -> bool:
+def _dials_other_than(dials: Dials, renumbered: Host, host: Host, other: Host) -> bool:
+    return other is not renumbered and dials(host, other)
+
+
+def _are_connected(hosts: list[Host], dials: Dials) -> bool:
     """Return whether hosts form one network by dialling each other."""
     reached, todo = OrderedSet[int](), hosts[:1]
     while todo:

@@ -20,8 +20,8 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
-SWARM_SEEDS = (*range(12), 13, 23)
-"""The last two seeds replace a host and renumber one."""
+SWARM_SEEDS = (*range(12), 23, 137)
+"""The last two seeds renumber a host and replace one."""
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
