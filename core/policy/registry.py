@@ -137,14 +137,15 @@ class PolicyRegistry:
         """Drop a revision whose fact has disappeared, unless it is the effective one.
 
         Policies are removed by tombstones. If a fact simply disappears, its writer has lost its journal and will
-        publish it again, or another host has copied it (`core.membership.lost_records`, `core.membership.purge`).
+        publish it again, or another host has copied or replaced it (`core.membership.lost_records`,
+        `core.membership.purge`).
         """
         record = self._records.get(key, {}).get(peer)
         if record is None:
             return
         # A tombstone also disappears when its writer discards it for its age.
         is_awaited = record.document or len(self._context.store.incarnations(peer)) > 1
-        if is_awaited and record is self.newest(key, record.cluster) and not self._context.is_purged(peer):
+        if is_awaited and record is self.newest(key, record.cluster):
             return
         del self._records[key][peer]
         if not self._records[key]:

@@ -1,6 +1,7 @@
 """Checks that departed hosts are purged, and that nothing is lost with them (invariant I22).
 
 - A host that drops a stream still knows claims, services and policies of at least the versions that the stream had.
+  A revision that a third host has replaced is exempt: nobody inherits it, and that host's stream may arrive later.
 - After faults end in a scenario with a short `purge_ms`, only the remaining hosts have streams, addresses and votes,
   and their records about the past are bounded.
 """
@@ -44,7 +45,7 @@ class PurgeChecks:
             if entry is None or stream is None or entry[0] != origin.incarnation:
                 continue
             for fact in stream.live():
-                if fact.seq <= entry[1] and _is_lost(replica, fact):
+                if fact.seq <= entry[1] and _is_lost(replica, fact) and not self._is_superseded(fact):
                     raise Violation(f"I22: {host.name} dropped {fact.key} of {origin.peer}, and has nothing as new")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
@@ -55,6 +56,15 @@ class PurgeChecks:
         for host, replica in replicas:
             if remains := next(_remains(replica, members), ""):
                 yield f"I22: {host.name} {remains}"
+
+    def _is_superseded(self, fact: Fact) -> bool:
+        """Return whether any host has saved a later revision of a service or policy."""
+        dropped = parse(fact.kind, fact.body or b"")
+        if not isinstance(dropped, ServiceRecord | PolicyRecord):
+            return False
+        others = (stream.get(fact.key) for stream in map(self._store.stream, self._store.origins()) if stream)
+        records = (parse(other.kind, other.body) for other in others if other and other.body)
+        return any(isinstance(it, ServiceRecord | PolicyRecord) and it.revision > dropped.revision for it in records)
 
 
 def has_received(replica: Replica, origin: Origin, seq: int) -> bool:

@@ -233,6 +233,26 @@ def test_list_services_and_policies_outlive_their_writer_and_its_heir() -> None:
     assert survivor.voters() == (peer_name(B), peer_name(C))
 
 
+def test_a_purged_hosts_policy_stays_in_force_until_its_successor_from_a_third_host_arrives() -> None:
+    network = network_of(kernels=True)
+    network.perform(ApplyPolicy(D, 1, 0))
+    network.wait(5_000)
+    remove(network, A, D)
+    network.perform(Kill(C), ApplyPolicy(B, 1, 1))
+    network.wait(PURGED_MS)
+    network.perform(Split((C,)), Start(C))
+    heir, late = replica(network, A), replica(network, C)
+    assert holders(network, D) == [C]
+
+    late._context.learn(heir.store.delta_for(heir.facts.me, 0))
+    network.wait(15_000)
+    assert holders(network, D) == []
+    assert [known.record.revision for known in late.policy.registry.known.values()] == [1]
+    network.perform(Heal())
+    network.wait(40_000)
+    assert [known.record.revision for known in late.policy.registry.known.values()] == [2]
+
+
 def test_firewall_no_longer_lists_the_address_of_a_purged_host() -> None:
     network = network_of(3, kernels=True, all_objects=True)
     remove(network, A, C)
