@@ -1,7 +1,8 @@
 """Checks that departed hosts are purged, and that nothing is lost with them (invariant I22).
 
 - A host that drops a stream still knows claims, services and policies of at least the versions that the stream had.
-  A revision that a third host has replaced is exempt: nobody inherits it, and that host's stream may arrive later.
+  A revision that any host has replaced is exempt: nobody need inherit it, and that host's stream may arrive later.
+  This hides no failure to inherit, because the heir drops the stream first, and is checked at that moment.
 - After faults end in a scenario with a short `purge_ms`, only the remaining hosts have streams, addresses and votes,
   and their records about the past are bounded.
 """
