@@ -54,10 +54,7 @@ def roll_back(router: Router, saved: State) -> None:
         _remove_weavenet(router, saved)
         router.start()
         _connect_ports(saved)
-        _restore_names_and_exposure(router.api, saved)
-        # The peers with which it was launched may have been migrated, and the other routers have stopped dialling it.
-        for address in gateway.addresses_of_others(saved.old):
-            router.api.request("POST", "/connect", peer=address)
+        _restore_router_state(router.api, saved)
     elif not router.is_running:
         router.start()
     gateway.remove()
@@ -104,6 +101,21 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
     autostart.restore(saved, router)
     state.forget()
     log("This host runs Weave Net again")
+
+
+def _restore_router_state(api: RouterApi, saved: State) -> None:
+    """Give a restarted router its names and peers. Errors are only reported: Weave Net must still start at boot."""
+    try:
+        _restore_names_and_exposure(api, saved)
+    except RouterError as error:
+        log(f"WARNING: {error}; repeat your 'weave expose' and 'weave dns-add' commands")
+    # The peers with which it was launched may have been migrated, and the other routers have stopped dialling it.
+    addresses = gateway.addresses_of_others(saved.old)
+    try:
+        for address in addresses:
+            api.request("POST", "/connect", peer=address)
+    except RouterError as error:
+        log(f"WARNING: {error}; run 'weave connect {' '.join(addresses)}'")
 
 
 def _record_agent_state(saved: State, router: Router) -> None:

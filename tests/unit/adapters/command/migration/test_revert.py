@@ -10,7 +10,7 @@ from adapters.command.migration import state
 from adapters.command.migration.revert import revert, roll_back
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
-from tests.unit.adapters.command.fake_servers import FakeHost, listening
+from tests.unit.adapters.command.fake_servers import FakeHost, Refusal, listening
 from tests.unit.adapters.command.migration.old_router import REPORT_TEXT, add_router
 
 LAUNCH = ["--name=::1", "--docker-api="]
@@ -57,3 +57,24 @@ def test_rollback_before_the_switch_restores_files_and_leaves_the_router_running
     roll_back(add_router(fake_host, is_running=True), saved)
     assert script.read_text() == "the script of Weave Net"
     assert (fake_host.docker.changes, state.load()) == ([RESTARTS], None)
+
+
+@pytest.mark.parametrize("refused", ["POST /expose/10.44.0.4/12", "PUT /name/web/10.44.0.1", "POST /connect"])
+def test_rollback_finishes_although_the_router_refuses_a_request(
+    fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], refused: str
+) -> None:
+    for kernel_step in ("_remove_weavenet", "_connect_ports"):
+        monkeypatch.setattr(f"adapters.command.migration.revert.{kernel_step}", lambda *_: None)
+    path = fake_host.runtime / "api.sock"
+    # It is stopped, and has a process as soon as that is looked for.
+    stopped = add_router(fake_host, f"--http-addr={path}", State={"Running": False, "Pid": 1})
+    records = [["web", "web.weave.local.", "10.44.0.1"]]
+    saved = State(Phase.SWITCHING, REPORT_TEXT, LAUNCH, "always", exposed={"10.44.0.4/12": True}, records=records)
+    saved.save()
+    with listening(path) as api:
+        api.responses = {"GET /report": REPORT_TEXT, refused: Refusal(500, "not now")}
+        roll_back(stopped, saved)
+    requests = [change.partition("?")[0] for change in api.changes]
+    assert {"POST /expose/10.44.0.4/12", "POST /connect"} <= set(requests)
+    assert (fake_host.docker.changes[-1], state.load()) == (RESTARTS, None)
+    assert f"WARNING: Weave Net refused {refused}: not now; " in capsys.readouterr().err
