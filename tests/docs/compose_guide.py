@@ -20,6 +20,7 @@ from tests.docs.example_runner import DOCS
 from tests.docs.examples import Example, examples
 from tests.docs.home_network import ACME, ADDRESSES, SERVER, HomeNetwork, home_network
 from tests.docs.machines import Shell
+from tests.docs.private_directories import keeping_checkout, remove_contents
 from tests.docs.tutorial_reader import follow
 from tests.support import debian_root
 from tests.support.applications import applications_image
@@ -39,9 +40,9 @@ REDIS_ENTRYPOINT = """[ "$1" != redis-server ] || set -- "$@" --protected-mode n
 exec "$@"
 """
 """Like the official image, it accepts connections from other containers."""
-INSTALL = """
+INSTALL = f"""
 mkdir -p /var/lib/root /run/sshd /usr/local/lib/docker/cli-plugins
-mount --bind /var/lib/root /root
+{keeping_checkout("mount --bind /var/lib/root /root")}
 cp -a "$1/." /root/.ssh
 ln -s "$2" /usr/local/bin/weave
 ln -s "$3" /usr/local/lib/docker/cli-plugins/docker-compose
@@ -50,8 +51,9 @@ echo StrictHostKeyChecking accept-new >/etc/ssh/ssh_config
 echo LogLevel error >>/etc/ssh/ssh_config
 """
 SSHD_OPTIONS = ("-f", "/dev/null", "-h", "/root/.ssh/host_key", "-o", "Subsystem sftp internal-sftp")
-REMOVE_PROJECTS = """docker ps -aq | xargs -r docker rm -fv; docker network prune -f
-docker volume ls -q | xargs -r docker volume rm; rm -rf /root/* /var/lib/weave-compose/*.yaml"""
+REMOVE_PROJECTS = f"""docker ps -aq | xargs -r docker rm -fv; docker network prune -f
+docker volume ls -q | xargs -r docker volume rm; rm -f /var/lib/weave-compose/*.yaml
+{remove_contents("/root")}"""
 
 
 def blocks(page: str, *sections: str, without: tuple[str, ...] = ()) -> list[Example]:

@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab
+from tests.docs.private_directories import keeping_checkout, remove_contents
 from tests.support import debian_root
 from tests.support.busybox import busybox_image
 from tests.support.download_cache import UnavailableError
@@ -72,7 +73,7 @@ class _Host(Machine):
     def __init__(self, lab: Lab, name: str, home: Path) -> None:
         path = f"PATH={Path(sys.executable).parent}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
         super().__init__(name, ("-i", "--chdir=/srv", "HOME=/srv", "TERM=dumb", path))
-        self._power_on(MOUNTS, home, name, wrapper=lab.command(name))
+        self._power_on(keeping_checkout(MOUNTS), home, name, wrapper=lab.command(name))
 
 
 class Machines:
@@ -108,7 +109,7 @@ class Machines:
     def refresh(self, host: str) -> None:
         """Reset a host to a clean state for the next page."""
         containers = "docker ps -aq | xargs -r docker rm -f; " if host in self._has_docker else ""
-        self.run(host, f"{containers}weave reset --force; ip -all netns delete; rm -rf /srv/*")
+        self.run(host, f"{containers}weave reset --force; ip -all netns delete; {remove_contents('/srv')}")
 
     def run(self, host: str, text: str) -> None:
         """Run setup or cleanup commands on a host, ignoring failures."""
