@@ -14,6 +14,7 @@ VERSION_0_7_0 = "4c229e8c"
 VERSION_0_8_0 = "84780272"
 VERSION_0_9_0 = "9127878f"
 VERSION_0_10_0 = "da7dc5c9"
+VERSION_0_11_0 = "99c593f9"
 
 
 def released_weave(commit: str, directory: Path) -> str:

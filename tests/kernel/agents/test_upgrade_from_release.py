@@ -31,6 +31,7 @@ from tests.support.releases import (
     VERSION_0_8_0,
     VERSION_0_9_0,
     VERSION_0_10_0,
+    VERSION_0_11_0,
     released_weave,
 )
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -43,7 +44,9 @@ CPU_FLAGS = {"A": "aes avx", "B": "aes"}
 """Up to 0.9.0, the sleeve between these CPUs used AEGIS."""
 
 
-@pytest.fixture(scope="module", params=[VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0, VERSION_0_10_0])
+@pytest.fixture(
+    scope="module", params=[VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0, VERSION_0_10_0, VERSION_0_11_0]
+)
 def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     return released_weave(request.param, tmp_path_factory.mktemp("release"))
 
