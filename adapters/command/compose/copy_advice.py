@@ -76,7 +76,9 @@ def _copy(storage: Storage, destination: str, host: str) -> str:
         member, has_files = f"./{path.name}", f"test -e {shlex.quote(f'/v/{path.name}')}"
     else:
         source, member, has_files = storage.source, ".", "ls -A /v | grep -q ."
-    pack = ("docker", "run", "--rm", "-v", f"{source}:/v:ro", "busybox", "tar", "-cC", "/v", member)
+    # Docker would also write the archive to the log of the container, at five times its size.
+    unlogged = ("docker", "run", "--rm", "--log-driver=none")
+    pack = (*unlogged, "-v", f"{source}:/v:ro", "busybox", "tar", "-cC", "/v", member)
     script = f"{has_files} && {REFUSE}; tar -xC /v"
     unpack = ("docker", "run", "--rm", "-i", "-v", f"{destination}:/v", "busybox", "sh", "-c", script)
     return f"{shlex.join(pack)} | ssh {shlex.quote(host)} {_quoted(shlex.join(unpack))}"

@@ -72,6 +72,7 @@ def test_a_copy_refuses_a_target_with_files_until_they_are_set_aside(tmp_path: P
     hosts.write("a", f"{source}/rows", "new")
     hosts.write("b", f"{source}/.hidden", "old")
     assert stop == "  docker stop shop-db-1"
+    assert "--log-driver=none" in copy.partition("|")[0]
     assert not hosts.succeeds("a", copy)
     assert hosts.files("b") == {f"{source}/.hidden": "old"}
 
