@@ -1,4 +1,4 @@
-"""Tests how `weave compose-up` reads and writes its files. The samples were written by 0.10.0, and never change.
+"""Tests how `weave compose-up` reads and writes its files. The samples were written by releases, and never change.
 
 `tests/docker/versions/test_compose_up_files.py` checks what the real Compose makes of the files.
 """
@@ -16,12 +16,12 @@ import pytest
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.command.compose import files, host_directory
 from adapters.command.compose.declaration import digest_of
-from adapters.command.compose.stored import Applied, Stored
+from adapters.command.compose.stored import Applied, DataRecord, Stored
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath
 from tests.unit.adapters.command.compose.situations import NAMED, bind, plan, shop
 
-SAMPLES = Path(__file__).with_name("samples-0.10.0")
+SAMPLES_0_10, SAMPLES_0_11 = (Path(__file__).with_name(f"samples-{version}") for version in ("0.10.0", "0.11.0"))
 SAMPLE_PROJECT = shop(web={"volumes": [NAMED | {"read_only": True}]})
 OVERRIDE_OF_0_9 = "# Written by 'weave compose-override'.\nnetworks: {default: {driver: weavenet}}\n"
 
@@ -52,20 +52,41 @@ def convert(words: str = "a=db b", project: object = SAMPLE_PROJECT, **fields: o
     return found
 
 
-def install_samples() -> None:
-    shutil.copy(SAMPLES / "weave.yaml", "weave.yaml")
-    shutil.copy(SAMPLES / "shop.yaml", host_directory.host_file("shop"))
+def install_samples(samples: Path) -> None:
+    shutil.copytree(samples, ".", dirs_exist_ok=True)
+    shutil.move("shop.yaml", host_directory.host_file("shop"))
 
 
 def test_the_files_of_0_10_0_are_read_and_weave_yaml_stays_as_it_is() -> None:
-    install_samples()
+    install_samples(SAMPLES_0_10)
     assert files.read_applied("shop") == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}})
     assert convert("").stored == Stored("shop", ["a=db", "b"], ["shop_data"], default_files=True)
-    assert Path("weave.yaml").read_text() == (SAMPLES / "weave.yaml").read_text()
+    assert Path("weave.yaml").read_text() == (SAMPLES_0_10 / "weave.yaml").read_text()
+
+
+def test_the_files_of_0_11_0_are_read_and_their_placement_repeats_without_force() -> None:
+    install_samples(SAMPLES_0_11)
+    found, applied = files.ProjectFiles(PlainVariables()), files.read_applied("shop")
+    data = {"db": DataRecord(["a"], ["shop_data"], [], [])}
+    assert applied == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}}, data)
+    assert found.stored == Stored("shop", ["a=db", "b"], ["shop_data"], default_files=True)
+    assert (found.own, list(found.notes())) == (["compose.yaml"], [])
+    assert plan("", SAMPLE_PROJECT, stored=found.stored, applied=applied).risks == []
+
+
+def test_a_repeated_placement_of_0_11_0_keeps_its_declaration_and_recreates_no_container() -> None:
+    def declaration_and_services(path: Path) -> tuple[str, str]:
+        text = path.read_text()
+        return text.splitlines()[0], text[text.index("\nservices:") :]
+
+    install_samples(SAMPLES_0_11)
+    convert("").record_version("shop")
+    expected = declaration_and_services(SAMPLES_0_11 / "shop.yaml")
+    assert declaration_and_services(host_directory.host_file("shop")) == expected
 
 
 def test_the_keys_of_a_later_version_are_kept_with_their_types() -> None:
-    install_samples()
+    install_samples(SAMPLES_0_10)
     later = "  later:\n    count: 3\n    flag: true\n    text: '4'\n"
     paths = {"x-weave:\n": Path("weave.yaml"), "x-weave-host:\n": host_directory.host_file("shop")}
     for key, path in paths.items():
