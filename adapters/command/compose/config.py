@@ -19,6 +19,8 @@ SIZE_MAX = 2 * 1024 * 1024
 """In bytes. The largest popular projects print less than a tenth of this."""
 NODES_MAX = 500_000
 """The maximum number of values once aliases are expanded, which is also about the most that fit into `SIZE_MAX`."""
+DEPTH_MAX = 100
+"""Far more levels than any project has. PyYAML reads deeper documents than it can write again."""
 TAG = "tag:yaml.org,2002:"
 RESET = ...
 """As a value in an override, this removes the key from the project's own files."""
@@ -46,8 +48,8 @@ def read_config(source: BinaryIO, *, guesses_types: bool = False) -> Any:
     try:
         # PyYAML rejects the tabs with which JSON may be indented.
         with contextlib.suppress(ValueError):
-            return json.loads(text)
-        return _load((_TypedLoader if guesses_types else _Loader)(text))
+            return _checked_depth(json.loads(text))
+        return _checked_depth(_load((_TypedLoader if guesses_types else _Loader)(text)))
     except RecursionError:
         raise ComposeError("is nested too deeply") from None
     except yaml.YAMLError as error:
@@ -96,6 +98,18 @@ class _TypedLoader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no type
 
 
 _TypedLoader.add_constructor("!reset", yaml.SafeLoader.construct_yaml_null)
+
+
+def _checked_depth(document: object) -> object:
+    """Return a document that has at most `DEPTH_MAX` levels. Raises: ComposeError."""
+    level = [document]
+    for _ in range(DEPTH_MAX):
+        values = [value for parent in level if isinstance(parent, dict) for value in parent.values()]
+        items = [item for parent in level if isinstance(parent, list) for item in parent]
+        level = values + items
+    if level:
+        raise ComposeError("is nested too deeply")
+    return document
 
 
 def _load(loader: yaml.SafeLoader) -> Any:

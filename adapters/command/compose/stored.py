@@ -18,6 +18,7 @@ from adapters.command.compose.project import unescaped
 from core.containers.description import Declaration
 
 STORED_KEY, APPLIED_KEY = "x-weave", "x-weave-host"
+BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 Placement = Mapping[str, list[str]]
 """The hosts of each service, sorted."""
 Positions = Mapping[str, Mapping[str, int]]
@@ -89,7 +90,7 @@ def parse_stored(fields: Fields, typed: Fields) -> Stored:
         project=str(fields.get("project", "")),
         placement=_strings(fields.get("placement", [])),
         separate_volumes=_strings(fields.get("separate_volumes", [])),
-        default_files=fields.get("default_files") == "true",
+        default_files=_boolean(fields.get("default_files")),
         unknown=_unknown(typed, stored_fields(Stored())),
     )
 
@@ -142,6 +143,13 @@ def _record_fields(record: DataRecord) -> Fields:
     }
     # Compose expands variables in extension fields too.
     return {key: [text.replace("$", "$$") for text in texts] for key, texts in lists.items() if texts}
+
+
+def _boolean(value: object) -> bool:
+    text = str(value or False).lower()
+    if text not in BOOLEANS:
+        raise ValueError
+    return BOOLEANS[text]
 
 
 def _strings(value: object) -> list[str]:

@@ -159,9 +159,33 @@ def test_the_advice_to_rename_an_override_loses_no_file_and_breaks_no_list() -> 
 
 
 @pytest.mark.parametrize(
-    "text", ["x-weave: {placement: a}", "x-weave: [a]", "x-weave: {project: a}\nnetworks: [a]", "{"]
+    "text",
+    [
+        "x-weave: {placement: a}",
+        "x-weave: [a]",
+        "x-weave: {project: a}\nnetworks: [a]",
+        "{",
+        "x-weave: {default_files: perhaps}",
+    ],
 )
 def test_a_damaged_weave_yaml_is_refused(text: str) -> None:
     Path("weave.yaml").write_text(text)
     with pytest.raises(Failure, match="repair it"):
+        convert()
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [("True", True), ("TRUE", True), ("yes", True), ("'true'", True), ("False", False), ("", False)],
+)
+def test_a_boolean_in_weave_yaml_may_have_any_spelling_of_yaml(text: str, expected: bool) -> None:
+    Path("weave.yaml").write_text(f"x-weave:\n  default_files: {text}\n")
+    assert files.ProjectFiles(PlainVariables()).stored.default_files is expected
+
+
+@pytest.mark.parametrize("key", ["x-weave", '"x-weave"'], ids=["YAML", "JSON"])
+@pytest.mark.parametrize("depth", [400, 2000])
+def test_a_deeply_nested_key_in_weave_yaml_is_refused(key: str, depth: int) -> None:
+    Path("weave.yaml").write_text(f"{{{key}: " + '{"later": ' * depth + "1" + "}" * (depth + 1))
+    with pytest.raises(Failure, match="is nested too deeply: repair it"):
         convert()
