@@ -16,7 +16,7 @@ from adapters.agent.http.health_routes import REUSE_S
 from adapters.shared import declaration_line
 from bench.docker_dns import WEAVE, Host, docker_host
 from core.containers.description import Declaration
-from core.defaults import COMPOSE_DIRECTORY, COMPOSE_PROJECT, COMPOSE_SERVICE
+from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_DIRECTORY, COMPOSE_PROJECT, COMPOSE_SERVICE
 from datapath.netns import run_in
 
 PROJECTS, REQUESTS, STARTS = 30, 20, 20
@@ -55,7 +55,7 @@ def _place(host: Host, project: str) -> None:
     """Run a project of one service, with the declaration that `weave compose-up` would leave."""
     line = declaration_line.encode(Declaration(project, "one", ("one",), ("web one",)))
     host.run("sh", "-c", f"cat >{COMPOSE_DIRECTORY}/{project}.yaml", data=line.encode()).check_returncode()
-    labels = {COMPOSE_PROJECT: project, COMPOSE_SERVICE: "web"}
+    labels = {COMPOSE_PROJECT: project, COMPOSE_SERVICE: "web", COMPOSE_CONFIG_HASH: "1"}
     host.docker("POST", f"{host.create(f'{project}-web-1', 'sleep', '100000', labels=labels)}/start")
 
 

@@ -24,7 +24,6 @@ from adapters.shared.agent_client import Agent
 from adapters.shared.docker.client import Docker, DockerError, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.networks import is_ours
-from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.kernel.ifnames_and_macs import INNER_IFNAME_PREFIX
@@ -120,8 +119,7 @@ class FailedStarts:
         return min((max(0.0, due_s - self._now_s()) for due_s in due), default=None)
 
     async def _why_abandoned(self, refusal: Refusal) -> str:
-        labels = refusal.container.labels
-        service = f"{labels.get(COMPOSE_PROJECT, '')}/{labels.get(COMPOSE_SERVICE, '')}"
+        service = f"{refusal.container.compose_project}/{refusal.container.compose_service}"
         if host := (await self._agent.data_elsewhere()).get(service):
             return f"its service has data, and has started on {host}"
         return "it has failed for a day" if self._now_s() - refusal.since_s >= GIVE_UP_S else ""

@@ -15,8 +15,8 @@ from typing import Any
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
 from adapters.shared.dns.container_resolv_conf import dns_servers
-from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.describer import MARK, ONE_OFF, named
+from adapters.shared.docker.container import ONE_OFF, DockerContainer
+from adapters.shared.docker.describer import MARK, named
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.containers.names import GENERATED, dns_names

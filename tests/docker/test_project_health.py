@@ -66,7 +66,7 @@ def place(hosts: Hosts) -> None:
 def test_every_view_shows_a_missing_and_a_misplaced_service(machines: Machines, hosts: Hosts) -> None:
     host1, host2 = hosts
     place(hosts)
-    labels = "-l com.docker.compose.project=shop -l com.docker.compose.service=worker"
+    labels = "-l com.docker.compose.config-hash -l com.docker.compose.project=shop -l com.docker.compose.service=worker"
     host2.run(f"docker compose rm -sf web; docker run -d --net=shop_default --name stray {labels} alpine sleep 9999")
     try:
         await_status(hosts, "project=shop", 503)

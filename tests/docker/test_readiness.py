@@ -56,7 +56,8 @@ def expect(shell: Shell, *containers: str) -> None:
 def test_shared_name_follows_health_checks_and_signals(hosts: Hosts, run: str) -> None:
     one, two = hosts
     for name in ("blue", "green"):
-        two.run(f"{run} -d --name {name} -l com.docker.compose.service=web {CHECK} {SERVE}")
+        labels = "-l com.docker.compose.config-hash -l com.docker.compose.service=web"
+        two.run(f"{run} -d --name {name} {labels} {CHECK} {SERVE}")
     expect(one, "blue", "green")
     assert "none of its containers is ready" in one.run("! weave dns-lookup --wait --timeout 0.5 web")
     two.run("docker exec blue sh -c '>/ok'")
@@ -101,7 +102,7 @@ def test_state_that_changed_while_the_agent_was_down_is_read_again(hosts: Hosts)
 
 
 def test_doctor_reports_a_service_with_a_named_volume_on_two_hosts(hosts: Hosts) -> None:
-    labels = "-l com.docker.compose.project=shop -l com.docker.compose.service"
+    labels = "-l com.docker.compose.config-hash -l com.docker.compose.project=shop -l com.docker.compose.service"
     for shell in hosts:
         shell.run(f"docker run -d --net=weave {labels}=db -v data:/data {SERVE}")
         shell.run(f"docker run -d --net=weave {labels}=web --tmpfs /cache {SERVE}")

@@ -29,7 +29,8 @@ NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 
 
 def start(shell: Shell, service: str, options: str = "") -> None:
-    labels = f"-l com.docker.compose.project=blog -l com.docker.compose.service={service} -l token=s3cret"
+    labels = f"-l com.docker.compose.project=blog -l com.docker.compose.service={service}"
+    labels += " -l com.docker.compose.config-hash -l token=s3cret"
     shell.run(f"docker run -d --net=weave --expose 80 --name blog-{service}-1 {labels} {options} alpine sleep 9999")
 
 
@@ -111,7 +112,7 @@ def test_status_lists_the_problems(host1: Shell) -> None:
 
 
 def test_ls_and_why_show_named_networks(host1: Shell) -> None:
-    labels = "-l com.docker.compose.project=shop -l com.docker.compose.service"
+    labels = "-l com.docker.compose.config-hash -l com.docker.compose.project=shop -l com.docker.compose.service"
     try:
         for network in ("shop_front", "shop_back"):
             host1.run(f"docker network create --driver=weavenet --ipam-driver=null {network}")

@@ -15,7 +15,7 @@ from adapters.command.compose.situation import DockerNetwork
 from adapters.command.compose.stored import Contents, Stored
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer, parse_container
-from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
+from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 NETWORK, TARGET = "shop_default", "/data"
 ANONYMOUS = "anonymous"
@@ -140,7 +140,7 @@ class ModelHost:
         document = {
             "Name": f"/shop-{service}-1",
             "State": {"Running": container.is_running},
-            "Config": {"Labels": {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: service}},
+            "Config": {"Labels": {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: service, COMPOSE_CONFIG_HASH: "1"}},
             "NetworkSettings": {"Networks": {NETWORK: {"NetworkID": container.network_id}}},
             "Mounts": [mount | {"Destination": TARGET, "Driver": "local", "RW": True}] if storage else [],
         }

@@ -12,7 +12,7 @@ from adapters.command.compose.project import COMPLETED, Project, listed
 from adapters.command.compose.situation import RUNNING, Host, Image, Replicas
 from adapters.command.compose.stored import Applied
 from adapters.shared.docker.container import DockerContainer
-from core.defaults import COMPOSE_PREFIX
+from core.defaults import COMPOSE_CONFIG_HASH
 
 GOALS = {"service_started": "start", "service_healthy": "become healthy", COMPLETED: "complete"}
 
@@ -98,7 +98,7 @@ def is_up_to_date(
     is_sidecar = bool(project.owners(service))
     return all(
         (container.state.is_running or has_completed(project, container))
-        and (is_sidecar or container.labels.get(f"{COMPOSE_PREFIX}config-hash") in hashes)
+        and (is_sidecar or container.labels.get(COMPOSE_CONFIG_HASH) in hashes)
         and container.image == image.id
         for container in own
     )

@@ -28,7 +28,7 @@ def invocation_of(container: DockerContainer) -> Invocation:
         tuple(str(PurePath(directory, name)) for name in labels.get(f"{COMPOSE_PROJECT}.{key}", "").split(",") if name)
         for key in ("config_files", "environment_file")
     )
-    return Invocation(labels.get(COMPOSE_PROJECT, ""), directory, files, env_files)
+    return Invocation(container.compose_project, directory, files, env_files)
 
 
 def is_placed(invocation: Invocation) -> bool:

@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from adapters.command.compose.config import Fields
 from adapters.shared.docker.container import DockerContainer, Mount
 from adapters.shared.docker.storage import Volume
-from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 COMPLETED = "service_completed_successfully"
 
@@ -125,10 +124,8 @@ class Project:
         return any(dependency.condition == COMPLETED for dependency in dependencies if dependency)
 
     def service_of(self, container: DockerContainer) -> str:
-        """Return the service of a container; empty if it is of another project or of `docker compose run`."""
-        labels = container.labels
-        is_own = labels.get(COMPOSE_PROJECT) == self.name and labels.get(f"{COMPOSE_PREFIX}oneoff") != "True"
-        return labels.get(COMPOSE_SERVICE, "") if is_own else ""
+        """Return the service of a container; empty if it is no replica of a service of this project."""
+        return container.compose_service if container.compose_project == self.name else ""
 
     def containers_of(self, service: str, containers: Iterable[DockerContainer]) -> list[DockerContainer]:
         """Return those of the containers that belong to a service."""

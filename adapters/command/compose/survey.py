@@ -16,7 +16,6 @@ from adapters.command.compose.situation import Host, Invocation, OtherStart, Sit
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.storage import Directories, PathInspector
-from core.defaults import COMPOSE_SERVICE
 
 ALL_PROFILES = "--profile=*"
 
@@ -81,7 +80,7 @@ class Surveyor:
                 members = [it for it in members if is_first or project.service_of(it) in project.services]
                 yield from self._compare(invocation, [it for it in members if project.service_of(it)])
             elif is_first and not has_containers and os.path.realpath(invocation.directory or "/") == os.getcwd():
-                services = {container.labels.get(COMPOSE_SERVICE, "") for container in members}
+                services = {container.compose_service for container in members}
                 if common := tuple(name for name in project.services if name in services):
                     yield OtherStart(invocation, common)
 

@@ -4,7 +4,7 @@ It reads the result of `docker inspect` and the daemon's on-disk configuration, 
 the container list has the ID, network mode, networks and mounts in the same places.
 
 Docker and Podman send null for empty lists and maps, and each version omits some fields. Here, a field that is null,
-missing or of another type is empty. This module uses only the standard library, because the CLI imports it.
+missing or of another type is empty. This module avoids slow imports, because the CLI imports it.
 
 Source: moby, api/types/container/ and container/container.go.
 """
@@ -14,9 +14,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PREFIX, COMPOSE_PROJECT, COMPOSE_SERVICE
+
 Json = Mapping[str, Any]  # arbitrary JSON
 IGNORE_HEALTH = "weave.ignore-health"
 """The label with which a container counts as ready whenever it runs."""
+ONE_OFF = f"{COMPOSE_PREFIX}oneoff"
+"""`True` on a container of `docker compose run`, which has the label of its service but does not serve."""
+CREATED_BY_COMPOSE = (COMPOSE_CONFIG_HASH, ONE_OFF, "io.podman.compose.config-hash")
+"""The labels by which Compose 2 and later, Compose 1 and podman-compose mark the containers that they create."""
 
 
 class NetworkSettings(NamedTuple):
@@ -140,9 +146,23 @@ class DockerContainer(NamedTuple):
         is_job = self.restart_policy not in ("always", "unless-stopped")
         return is_job and self.state.status == "exited" and self.state.exit_code == 0
 
+    @property
+    def compose_project(self) -> str:
+        """Its Compose project; empty if it has none, or has only inherited the label from an image."""
+        return self.labels.get(COMPOSE_PROJECT, "") if self._is_from_compose() else ""
+
+    @property
+    def compose_service(self) -> str:
+        """The Compose service of which it is a replica; empty for any other container."""
+        is_replica = self._is_from_compose() and self.labels.get(ONE_OFF) != "True"
+        return self.labels.get(COMPOSE_SERVICE, "") if is_replica else ""
+
     def has_flag(self, label: str) -> bool:
         """Return whether a label is set to true."""
         return self.labels.get(label, "false").lower() in ("true", "1", "yes", "")
+
+    def _is_from_compose(self) -> bool:
+        return any(label in self.labels for label in CREATED_BY_COMPOSE)
 
 
 def parse_container(document: Json) -> DockerContainer:

@@ -35,7 +35,6 @@ from core.defaults import (
     CHANGES_LABEL,
     COMPOSE_PREFIX,
     COMPOSE_PROJECT,
-    COMPOSE_SERVICE,
     DOCKER_NETWORK,
     ENDPOINT,
     GATEWAY_NETWORK,
@@ -44,8 +43,6 @@ from core.defaults import (
 
 MARK = "works.weave.hostname"
 """Label with the hostname that the proxy derived from the container's name. `docker rename` makes it obsolete."""
-ONE_OFF = f"{COMPOSE_PREFIX}oneoff"
-"""Label of a container of `docker compose run`, which has the label of its service but does not serve."""
 DEPENDS_ON = f"{COMPOSE_PREFIX}depends_on"
 """Label of Compose 2 and later: `SERVICE:CONDITION:RESTART` for each dependency, separated by commas."""
 WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
@@ -179,11 +176,9 @@ def named(container: DockerContainer, domain: str) -> Description:
         is_from_host=container.uts_mode == "host",
         equals_hosts=container.hostname.strip(".").lower() == socket.gethostname().partition(".")[0].lower(),
     )
-    labels = container.labels
-    service = "" if labels.get(ONE_OFF) == "True" else labels.get(COMPOSE_SERVICE, "")
-    project = _text(labels.get(COMPOSE_PROJECT, ""))
+    project, service = _text(container.compose_project), _text(container.compose_service)
     return Description(
-        container.id, _text(container.name), UNKNOWN, project=project, service=_text(service), hostname=hostname
+        container.id, _text(container.name), UNKNOWN, project=project, service=service, hostname=hostname
     )
 
 

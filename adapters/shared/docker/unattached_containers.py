@@ -14,7 +14,7 @@ from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
-from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT
+from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK, ENDPOINT
 
 UNCHANGED = "weave=unchanged"
 """A query parameter that makes the proxy return the unmodified inspect result. The daemon ignores it."""
@@ -72,7 +72,7 @@ def explain_unattached(
     """Explain why a container is not attached; None if it is attached or stopped. `ours` is from `our_networks`."""
     if not inspected.state.pid or inspected.shares_network:
         return None
-    project = inspected.labels.get(COMPOSE_PROJECT, "")
+    project = inspected.compose_project
     if lost := _lost(inspected, attached, ours):
         why = f"Docker has it on the network {lost[0]}, but its interface there is gone"
         remedy = f"run 'docker restart {shlex.quote(inspected.name)}'"
@@ -99,7 +99,7 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
         why = f"Docker's network {mode} was not created by weavenet"
         return why, f"remove that network's containers, run 'docker network rm {mode}', and create them again", True
     connect = f"run 'docker network connect {DOCKER_NETWORK} {name}', or create it with --net={DOCKER_NETWORK}"
-    if COMPOSE_PROJECT in inspected.labels:
+    if inspected.compose_project:
         connect = "run 'weave compose-up' in its project's directory"
     if mode not in ("default", "bridge", "none"):
         why = f"it is on Docker's network {mode}, which weavenet does not manage"

@@ -19,7 +19,7 @@ from tests.support.waiting import eventually, eventually_equal
 
 SLEEPING = (IMAGE, "sleep", "1000")
 LAUNCH = ("weave", "launch", "--all-containers")
-SERVICE = "-lcom.docker.compose.service=sql"
+SERVICE = "-lcom.docker.compose.config-hash -lcom.docker.compose.service=sql"
 ATTACH_METHODS = {"proxy": ("-H", PROXY, "run"), "plugin": ("run", "--net=weave"), "all-containers": ("run",)}
 UPSTREAM = "198.18.53.1"
 UPSTREAM_SERVER = f"""
@@ -117,7 +117,11 @@ def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: Docke
 
 def test_dns_groups_separate_compose_projects_and_doctor_reports_name_clashes(host: DockerHost) -> None:
     def start(project: str, service: str, *options: str) -> None:
-        labels = (f"-lcom.docker.compose.project={project}", f"-lcom.docker.compose.service={service}")
+        labels = (
+            "-lcom.docker.compose.config-hash",
+            f"-lcom.docker.compose.project={project}",
+            f"-lcom.docker.compose.service={service}",
+        )
         host.proxied("run", "-d", f"--name={project}-{service}-1", *labels, *options, *SLEEPING)
 
     for project, service in (("shop", "db"), ("blog", "db"), ("shop", "app")):

@@ -71,7 +71,11 @@ def start(host: DockerHost, name: str, *options: str, network: str = "weave", fi
 
 def service(project: str, name: str) -> tuple[str, ...]:
     """Return the options with which Compose creates a container of a service."""
-    labels = (f"-lcom.docker.compose.project={project}", f"-lcom.docker.compose.service={name}")
+    labels = (
+        "-lcom.docker.compose.config-hash",
+        f"-lcom.docker.compose.project={project}",
+        f"-lcom.docker.compose.service={name}",
+    )
     return (*labels, f"--network-alias={name}")
 
 

@@ -46,6 +46,11 @@ def test_project_includes_its_unattached_containers(fake_host: FakeHost) -> None
     local = host("h1", "shop-web-1")
     local["Containers"][0]["Project"] = "shop"
     serve(fake_host, local)
-    db = {"Id": "d", "Name": "/db", "State": {"Pid": 7}, "Config": {"Labels": {"com.docker.compose.project": "shop"}}}
+    db = {
+        "Id": "d",
+        "Name": "/db",
+        "State": {"Pid": 7},
+        "Config": {"Labels": {"com.docker.compose.project": "shop", "com.docker.compose.config-hash": "1"}},
+    }
     fake_host.docker.responses |= {"GET /containers/json": [db], "GET /containers/d/json": db}
     assert "db is not on the network" in ls(["shop"])

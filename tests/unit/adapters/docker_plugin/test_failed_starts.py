@@ -134,7 +134,11 @@ def test_retries_back_off_and_end_after_a_day(daemon: Daemon) -> None:
 def test_service_with_data_that_runs_elsewhere_is_reported_but_not_started(daemon: Daemon) -> None:
     for service in ("db", "web"):
         daemon.add(service)
-        labels = {"com.docker.compose.project": "shop", "com.docker.compose.service": service}
+        labels = {
+            "com.docker.compose.project": "shop",
+            "com.docker.compose.config-hash": "1",
+            "com.docker.compose.service": service,
+        }
         daemon.containers[service]["Config"] = {"Labels": labels}
     assert (daemon.start_failed(), daemon.started) == (None, ["web"])
     assert "has started on server" in daemon.advice()[0]

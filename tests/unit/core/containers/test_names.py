@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.shared.docker.container import parse_container
-from adapters.shared.docker.describer import ONE_OFF, named
+from adapters.shared.docker.container import ONE_OFF, parse_container
+from adapters.shared.docker.describer import named
 from core.containers.description import Description
 from core.containers.names import dns_names, group_of, network_names, project_names, reserved_names
-from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
+from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 DOMAIN = "weave.local."
 
 
 def container(domainname: str = "", hostname: str = "0123456789ab", **labels: str) -> Description:
-    config = {"Hostname": hostname, "Domainname": domainname, "Labels": {COMPOSE_SERVICE: "DB", **labels}}
+    config = {
+        "Hostname": hostname,
+        "Domainname": domainname,
+        "Labels": {COMPOSE_SERVICE: "DB", COMPOSE_CONFIG_HASH: "1", **labels},
+    }
     return named(parse_container({"Id": "e3" * 32, "Name": "/shop-db-1", "Config": config}), DOMAIN)
 
 
@@ -74,3 +78,19 @@ def test_names_with_dots_outside_the_domain_belong_to_the_project() -> None:
 def test_service_has_its_name_on_a_named_network_without_an_alias() -> None:
     assert network_names(container(), "back", ())[:2] == ("shop-db-1.back.", "DB.back.")
     assert "DB.back." not in network_names(container(**{ONE_OFF: "True"}), "back", ())
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [
+        pytest.param({COMPOSE_CONFIG_HASH: "1", ONE_OFF: "False"}, ("shop", "web"), id="compose up"),
+        pytest.param({COMPOSE_CONFIG_HASH: "1", ONE_OFF: "True"}, ("shop", ""), id="compose run"),
+        pytest.param({ONE_OFF: "True"}, ("shop", ""), id="run of Compose 1"),
+        pytest.param({"io.podman.compose.config-hash": "1"}, ("shop", "web"), id="podman-compose"),
+        pytest.param({"com.docker.compose.version": "2.26.1"}, ("", ""), id="docker run of a built image"),
+    ],
+)
+def test_only_containers_that_compose_has_created_belong_to_a_project(labels: dict, expected: tuple) -> None:
+    config = {"Labels": {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web", **labels}}
+    description = named(parse_container({"Config": config}), DOMAIN)
+    assert (description.project, description.service) == expected

@@ -10,7 +10,7 @@ from adapters.command.compose.situation import DockerNetwork, Host, Replica, Sit
 from adapters.command.compose.stored import Stored
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
-from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
+from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 HOSTS = [Host(name, is_connected=True, version="0.10.0") for name in "abc"]
 PATHS = {
@@ -50,7 +50,7 @@ def container(
             "Id": service,
             "Name": f"/{project}-{service}-1",
             "State": {"Running": is_running},
-            "Config": {"Labels": {COMPOSE_PROJECT: project, COMPOSE_SERVICE: service}},
+            "Config": {"Labels": {COMPOSE_PROJECT: project, COMPOSE_SERVICE: service, COMPOSE_CONFIG_HASH: "1"}},
             "NetworkSettings": {"Networks": {"shop_default": {"NetworkID": "old"}}},
             "Mounts": [mount | {"Destination": "/data", "RW": True}] if volume or path else [],
             **more,

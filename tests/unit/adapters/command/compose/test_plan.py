@@ -25,7 +25,14 @@ from adapters.command.compose.steps import (
     WriteFiles,
 )
 from adapters.shared.command_line import Failure
-from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE, POSITION_OPTION, REPLICATED_LABEL, SLOT_SIZE
+from core.defaults import (
+    COMPOSE_CONFIG_HASH,
+    COMPOSE_PROJECT,
+    COMPOSE_SERVICE,
+    POSITION_OPTION,
+    REPLICATED_LABEL,
+    SLOT_SIZE,
+)
 from tests.unit.adapters.command.compose.situations import (
     ANONYMOUS,
     BRIDGE,
@@ -146,8 +153,13 @@ def test_a_renamed_services_container_is_removed_even_after_an_interrupted_run()
     assert steps(plan("a", RENAMED, **here(volume="other"), **after("a")), RemoveContainers) == []
 
 
+def test_a_container_that_has_only_inherited_the_labels_of_its_image_is_not_removed() -> None:
+    console = container("web", Config={"Labels": {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web"}})
+    assert steps(plan("a=db b", containers=[console]), RemoveContainers) == []
+
+
 LOGGED = {"logging": {"driver": "syslog", "options": {"syslog-address": "tcp://localhost:1514"}}}
-LABELS = {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web"}
+LABELS = {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web", COMPOSE_CONFIG_HASH: "1"}
 NOTED = {
     "empty volumes and only this host's files: db": ("a", shop(), {}),
     ANONYMOUS: ("b=db a", shop(), here(volume=ANONYMOUS)),

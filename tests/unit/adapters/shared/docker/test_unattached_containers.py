@@ -16,7 +16,7 @@ CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
     "lost": ("default", {}),
     "detached": ("bridge", {"Entrypoint": ["/w/w", "sh"]}),
     "declined": ("default", {"Env": ["WEAVE_CIDR=none"]}),
-    "shop": ("shop_default", {"Labels": {"com.docker.compose.project": "shop"}}),
+    "shop": ("shop_default", {"Labels": {"com.docker.compose.project": "shop", "com.docker.compose.config-hash": "1"}}),
     "monitor": ("host", {}),
 }
 
