@@ -69,6 +69,7 @@ def local_services(status: Status, facts: FactIndex) -> list[Item]:
             "Service": replica.service,
             "Name": replica.name,
             "Host": nicknames[replica.peer],
+            "Peer": replica.peer,
             "State": READY if replica.is_running and is_reached(states, replica.peer) else STOPPED,
         }
         for replica in service_replicas(facts, states, ())
@@ -97,6 +98,7 @@ def _service(service: ComposeService, failure: str, nicknames: Mapping[PeerName,
             {
                 "Name": replica.name,
                 "Host": nicknames[replica.peer],
+                "Peer": replica.peer,
                 "State": replica.state,
                 "HasData": replica.has_volume,
                 "OnNetwork": replica.record is not None,

@@ -207,10 +207,11 @@ components:
           type: array
           items:
             type: object
-            required: [Name, Host, State, HasData, OnNetwork]
+            required: [Name, Host, Peer, State, HasData, OnNetwork]
             properties:
               Name: {type: string}
               Host: {type: string, description: A nickname}
+              Peer: {type: string, description: The peer name of that host}
               State: *state
               HasData: {type: boolean, description: It can write to storage that exists only on its host}
               OnNetwork: {type: boolean, description: "It uses one of weavenet's networks"}

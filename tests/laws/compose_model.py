@@ -53,6 +53,8 @@ class ModelHost:
     sources: Sources
     on_start: Callable[[ModelHost, str], None] = lambda *_: None
     on_save: Callable[[ModelHost, Contents], None] = lambda *_: None
+    nickname: str = ""
+    peer: str = ""
     is_on: bool = True
     by_service: dict[str, Container] = field(default_factory=dict)
     volumes: set[str] = field(default_factory=set)

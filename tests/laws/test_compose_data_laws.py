@@ -9,6 +9,7 @@ The only excuses are those that the manual lists under "What the command cannot 
 from __future__ import annotations
 
 import contextlib
+import itertools
 from dataclasses import dataclass, field, replace
 
 import pytest
@@ -23,6 +24,7 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
+from adapters.command.compose.identity import translated
 from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks
 from adapters.command.compose.runner import Runner
 from adapters.command.compose.situation import Host, Image, Replica, Situation
@@ -61,7 +63,8 @@ class ThreeHosts(RuleBasedStateMachine):
     def install(self, first: str, has_variable: bool) -> None:
         source = self.first_source
         self.db, self.sources, self.edits = "db", {"db": source, "web": ""}, 0
-        self.hosts = {name: ModelHost(name, self.sources, self._check_start, self._check_save) for name in HOSTS}
+        self.peer_names = (f"7e:00:00:00:00:{number:02x}" for number in itertools.count())
+        self.hosts = {name: self._new_machine(name, nickname=name) for name in HOSTS}
         self.memory = {name: Memory() for name in HOSTS}
         self.in_weave_yaml = dict.fromkeys(HOSTS, "")
         self.in_use: dict[str, str] = {}
@@ -154,6 +157,9 @@ class ThreeHosts(RuleBasedStateMachine):
             used = [it.storage for it in host.by_service.values() if it.is_running and it.storage]
             assert len(used) == len(set(used)), "two containers run on the same storage"
 
+    def _new_machine(self, at: str, nickname: str) -> ModelHost:
+        return ModelHost(at, self.sources, self._check_start, self._check_save, nickname, next(self.peer_names))
+
     def _check_start(self, host: ModelHost, service: str) -> None:
         if service == "web":
             return
@@ -240,8 +246,8 @@ class ThreeHosts(RuleBasedStateMachine):
     def _plan(self, host: ModelHost, request: Request) -> Plan:
         paths = {*self.sources.values(), *(container.storage for container in host.by_service.values())}
         situation = Situation(
-            me=host.name,
-            hosts=[Host(at, other.is_on, "0.11.0") for at, other in self.hosts.items()],
+            me=host.nickname,
+            hosts=[Host(it.nickname, it.is_on, "0.11.0", it.peer) for it in (host, *self._others(host))],
             replicas=self._replicas(host),
             stored=host.stored,
             stored_networks={},
@@ -259,15 +265,18 @@ class ThreeHosts(RuleBasedStateMachine):
             },
             directories=Directories("/shop"),
         )
-        return plan_up(host.project, situation, request)
+        return plan_up(host.project, translated(host.project, situation), request)
+
+    def _others(self, host: ModelHost) -> list[ModelHost]:
+        return [other for other in self.hosts.values() if other is not host]
 
     def _replicas(self, host: ModelHost) -> dict[str, list[Replica]]:
         """Return the other hosts' records, which outlast their being off."""
         replicas: dict[str, list[Replica]] = {}
-        for other in (other for other in self.hosts.values() if other is not host):
+        for other in self._others(host):
             for service, container in other.by_service.items():
                 state = "unreachable" if not other.is_on else "ready" if container.is_running else "stopped"
-                replica = Replica(other.name, f"shop-{service}-1", state, is_on_network=False)
+                replica = Replica(other.nickname, f"shop-{service}-1", state, is_on_network=False, peer=other.peer)
                 if other.network and other.network.driver != "bridge":
                     has_data = bool(container.storage) and not container.storage.startswith(("/srv", "/etc"))
                     replica = replace(

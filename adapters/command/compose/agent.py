@@ -9,17 +9,20 @@ from adapters.command.compose.situation import Host, Replica
 from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts, fetch_projects
 from adapters.shared.agent_client import RouteNotFound
 
+ABSENT = (NOT_CONNECTED, "revoked")
+"""The states of hosts that cannot be reached."""
+
 
 def hosts() -> list[Host]:
     """Return this host, then the others."""
-    return [Host(host["NickName"], host["State"] != NOT_CONNECTED, host["Version"]) for host in fetch_hosts()]
+    return [Host(it["NickName"], it["State"] not in ABSENT, it["Version"], it["Name"]) for it in fetch_hosts()]
 
 
 def replicas_with_jobs(project: str, me: str) -> dict[str, list[Replica]]:
     """Return what dependencies wait for, by service. A job that has completed counts after its container is pruned."""
     return {
         service["Service"]: [
-            *_containers(service, me),
+            *(_replica(container) for container in service["Containers"] if container["Host"] != me),
             # An older agent does not remember them.
             *(Replica(host, "", "completed") for host in service.get("CompletedOn", ()) if host != me),
         ]
@@ -28,27 +31,40 @@ def replicas_with_jobs(project: str, me: str) -> dict[str, list[Replica]]:
     }
 
 
-def all_replicas(project: str, me: str) -> dict[str, list[Replica]]:
+def all_replicas(project: str, me: Host) -> dict[str, list[Replica]]:
     """Return the containers of a project that other hosts have on any network, by service."""
-    replicas = {it["Service"]: _containers(it, me) for it in fetch_projects() if it["Project"] == project}
+    replicas = {
+        service["Service"]: [_replica(container) for container in service["Containers"] if not _is_on(container, me)]
+        for service in fetch_projects()
+        if service["Project"] == project
+    }
     try:
         containers = json.loads(send_request_raw("GET", "/projects/local"))
     except RouteNotFound:
         # The agent is older than this command.
         return replicas
     for container in containers:
-        if container["Project"] != project or container["Host"] == me:
+        if container["Project"] != project or _is_on(container, me):
             continue
+        replica = _replica({**container, "OnNetwork": False})
         known = replicas.setdefault(container["Service"], [])
         # That of a declared project is in both lists.
-        if not any((replica.host, replica.name) == (container["Host"], container["Name"]) for replica in known):
-            known.append(Replica(container["Host"], container["Name"], container["State"], is_on_network=False))
+        if not any((it.peer, it.host, it.name) == (replica.peer, replica.host, replica.name) for it in known):
+            known.append(replica)
     return replicas
 
 
-def _containers(service: Item, me: str) -> list[Replica]:
-    return [
-        Replica(it["Host"], it["Name"], it["State"], bool(it.get("HasData")), it.get("OnNetwork", True))
-        for it in service["Containers"]
-        if it["Host"] != me
-    ]
+def _is_on(container: Item, host: Host) -> bool:
+    """An older agent reports only nicknames."""
+    return bool(container["Peer"] == host.peer if "Peer" in container else container["Host"] == host.name)
+
+
+def _replica(container: Item) -> Replica:
+    return Replica(
+        container["Host"],
+        container["Name"],
+        container["State"],
+        has_data=bool(container.get("HasData")),
+        is_on_network=container.get("OnNetwork", True),
+        peer=container.get("Peer", ""),
+    )

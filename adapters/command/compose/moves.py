@@ -23,6 +23,8 @@ class Change:
     me: str
     named: Collection[str]
     """All hosts that the placement names."""
+    connected: Collection[str]
+    """The hosts that can be reached, including this one."""
 
     @property
     def is_accepted(self) -> bool:

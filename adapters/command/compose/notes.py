@@ -19,6 +19,8 @@ LOCAL_PORT = re.compile(r"\b(?:localhost|127\.0\.0\.1):(\d+)")
 def differences(project: Project, applied: Applied, override: Override, situation: Situation) -> Iterator[str]:
     """Yield the notes on networks, names and settings."""
     placement = applied.placement
+    for old, new in situation.renamed.items():
+        yield f"the host {old} has been renamed to {new}"
     external = (name for name in override.external.values() if name in situation.networks)
     if names := listed(name for name in external if situation.networks[name].driver == "bridge"):
         yield f"these external networks are bridges, and stay local to this host: {names}"

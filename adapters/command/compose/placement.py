@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from adapters.command.arguments import suggestion
+from adapters.command.compose.identity import with_nicknames
 from adapters.command.compose.override import Override
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.situation import Situation
@@ -50,9 +51,11 @@ def are_parted(placement: Placement, services: Iterable[str]) -> bool:
 
 def unknown_names(project: Project, words: Sequence[str], situation: Situation) -> Iterator[str]:
     """Yield the errors in typed arguments. The hosts of the stored placement are known while they are off."""
-    known = [*(host.name for host in situation.hosts), *hosts_in(situation.stored.placement)]
-    for name in hosts_in(words):
-        if name not in known:
+    known = [*(host.name for host in situation.hosts), *hosts_in(with_nicknames(situation.stored.placement))]
+    for name in (name for name in hosts_in(words) if name not in known):
+        if name in situation.renamed:
+            yield f"the host '{name}' has been renamed to '{situation.renamed[name]}': use that name in the placement"
+        else:
             yield f"there is no host '{name}'{suggestion(name, known)}; the hosts are {listed(known)}"
     for name in services_in(*words):
         if name not in project.services:

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from adapters.command.compose import data, gateway, host_part, networks, notes
+from adapters.command.compose import data, gateway, host_part, identity, networks, notes
 from adapters.command.compose.declaration import declaration_of
 from adapters.command.compose.dependencies import Need, needs_of, why_unobservable
 from adapters.command.compose.host_directory import SHARED, host_file
@@ -72,6 +72,8 @@ class Plan:
     risks: Sequence[Risk]
     """The steps may be executed only if there are none, or with `--force`."""
     notes: Sequence[str]
+    found: Sequence[Whereabouts] = ()
+    """The evidence for each service with data."""
 
     @property
     def steps(self) -> list[Step]:
@@ -137,7 +139,7 @@ def plan_up(project: Project, situation: Situation, request: Request) -> Plan:
     starts.append(RecordVersion())
     if wanted and request.waits:
         starts.append(AwaitServices(wanted, request.timeout_s))
-    return Plan(contents, downloads, changes, starts, risks_of(project, contents, found, situation), remarks)
+    return Plan(contents, downloads, changes, starts, risks_of(project, contents, found, situation), remarks, found)
 
 
 def plan_undo(project: Project, situation: Situation, request: Request) -> Plan:
@@ -183,7 +185,7 @@ def summary(plan: Plan, situation: Situation) -> Iterator[str]:
     named = hosts_in((*stored.placement, *situation.stored.placement))
     # A host that has the project only on Docker's own networks may have an unrelated one.
     running = (it.host for name in placement for it in situation.replicas.get(name, ()) if it.is_on_network)
-    hosts = hosts_in((*named, *running))
+    hosts = [host for host in hosts_in((*named, *running)) if not identity.is_replaced(host)]
     for host in hosts:
         services = listed(name for name in placement if host in placement[name]) or "no service"
         yield f"{host}{' (this host)' if host == situation.me else ''}: {services}"
@@ -216,9 +218,16 @@ def _contents(
         before, host=situation.me, placement=placement, data=data_records(project, found, placement, situation)
     )
     positions = host_part.number(project, applied.here, converted if keeps_addresses else (), before.positions)
-    applied = replace(applied, positions=positions)
+    mentioned = (situation.me, *hosts_in(words), *applied.hosts_with_data)
+    applied = replace(applied, positions=positions, peers=identity.peers_of(mentioned, situation))
     separate_volumes = list(data.parted_volumes(project, placement, situation))
-    stored = replace(situation.stored, project=project.name, placement=words, separate_volumes=separate_volumes)
+    stored = replace(
+        situation.stored,
+        project=project.name,
+        placement=words,
+        separate_volumes=separate_volumes,
+        peers=identity.peers_of(hosts_in(words), situation),
+    )
     services = host_part.own_services(project, applied, converted) | host_part.other_services(project, applied)
     return Contents(stored, applied, converted, services, declaration_of(project, words, applied, list(converted)))
 

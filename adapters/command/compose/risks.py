@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from adapters.command.compose import data, networks, origin
+from adapters.command.compose import data, identity, networks, origin
 from adapters.command.compose.copy_advice import advice_for
 from adapters.command.compose.data import Kind
-from adapters.command.compose.moves import Change, move_of
+from adapters.command.compose.moves import Change, Move, move_of
 from adapters.command.compose.placement import hosts_in
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.situation import Situation
@@ -25,6 +25,8 @@ class Risk:
     """Further lines, which matter only before the risk is taken."""
     is_on_all_hosts: bool = False
     """The other hosts will refuse the same."""
+    service: str = ""
+    """The service that would move, if that is the risk."""
 
 
 def risks_of(project: Project, contents: Contents, found: Sequence[Whereabouts], situation: Situation) -> list[Risk]:
@@ -80,10 +82,17 @@ def _lost_in_renaming(
 
 def _moves(project: Project, contents: Contents, found: Sequence[Whereabouts], situation: Situation) -> Iterator[Risk]:
     named = hosts_in(contents.stored.placement)
+    connected = [host.name for host in situation.hosts if host.is_connected]
     for evidence in found:
         hosts = frozenset(contents.applied.placement[evidence.service])
-        if move := move_of(Change(evidence, hosts, situation.me, named)):
-            yield Risk(str(move), list(advice_for(move, project.name)), is_on_all_hosts=True)
+        if move := move_of(Change(evidence, hosts, situation.me, named, connected)):
+            advice = [*_replacements(move), *advice_for(move, project.name)]
+            yield Risk(str(move), advice, is_on_all_hosts=True, service=evidence.service)
+
+
+def _replacements(move: Move) -> Iterator[str]:
+    for name in filter(identity.is_replaced, sorted(move.sources)):
+        yield f"The nickname {identity.nickname_of(name)} now belongs to another machine; {name} is the former one."
 
 
 def _parted_volumes(project: Project, contents: Contents, situation: Situation) -> Iterator[Risk]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from adapters.command.compose.config import Fields
 from adapters.command.compose.stored import Applied, Stored
@@ -22,6 +22,8 @@ class Host:
     """Its nickname."""
     is_connected: bool
     version: str
+    peer: str
+    """Its peer name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +38,8 @@ class Replica:
     """Its host has found a writable volume, or a writable directory in the project. It may have other data."""
     is_on_network: bool = True
     """It uses one of our networks, and not only Docker's own."""
+    peer: str = ""
+    """The peer name of its host; empty if the agent is older than this command."""
 
 
 Replicas = Mapping[str, Sequence[Replica]]
@@ -87,6 +91,7 @@ class Situation:
 
     me: str
     hosts: Sequence[Host]
+    """This host, then the others."""
     replicas: Replicas
     """On any network, including Docker's own."""
     stored: Stored
@@ -105,3 +110,10 @@ class Situation:
     paths: Mapping[str, HostPath]
     """Each path that the project or a container mounts."""
     directories: Directories
+    renamed: Mapping[str, str] = field(default_factory=dict)
+    """Today's name for each nickname in the files that has changed (`identity.py`)."""
+
+    @property
+    def my_peer(self) -> str:
+        """This host's peer name."""
+        return self.hosts[0].peer

@@ -10,6 +10,7 @@ below these two, and keeps those that it does not know. 0.10.0 refuses any other
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -18,9 +19,12 @@ from adapters.command.compose.project import unescaped
 from core.containers.description import Declaration
 
 STORED_KEY, APPLIED_KEY = "x-weave", "x-weave-host"
+PEER_NAME = "(?:[0-9a-f]{2}:){5}[0-9a-f]{2}"
 BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 Placement = Mapping[str, list[str]]
 """The hosts of each service, sorted."""
+Peers = Mapping[str, str]
+"""The peer name that each nickname meant when a file was written. The files of 0.11.0 have none."""
 Positions = Mapping[str, Mapping[str, int]]
 """By network and service, which of this host's addresses the service prefers (`core.networks.addresses`)."""
 
@@ -36,6 +40,7 @@ class Stored:
     """The shared volumes of which each host may have its own."""
     default_files: bool = False
     """The user had no `COMPOSE_FILE`, so each run looks for the files again."""
+    peers: Peers = field(default_factory=dict)
     unknown: Fields = field(default_factory=dict)
 
 
@@ -62,12 +67,18 @@ class Applied:
     positions: Positions
     data: Mapping[str, DataRecord] | None = None
     """By service, for those that have data. None if 0.10.0 has written the file."""
+    peers: Peers = field(default_factory=dict)
     unknown: Fields = field(default_factory=dict)
 
     @property
     def here(self) -> list[str]:
         """The services of this host."""
         return [name for name, hosts in self.placement.items() if self.host in hosts]
+
+    @property
+    def hosts_with_data(self) -> list[str]:
+        """The hosts that the records of data mention."""
+        return [host for record in (self.data or {}).values() for host in (*record.hosts, *record.overruled)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +102,7 @@ def parse_stored(fields: Fields, typed: Fields) -> Stored:
         placement=_strings(fields.get("placement", [])),
         separate_volumes=_strings(fields.get("separate_volumes", [])),
         default_files=_boolean(fields.get("default_files")),
+        peers=_peers(fields.get("peers") or {}),
         unknown=_unknown(typed, stored_fields(Stored())),
     )
 
@@ -102,6 +114,7 @@ def stored_fields(stored: Stored) -> Fields:
         "placement": list(stored.placement),
         "separate_volumes": list(stored.separate_volumes),
         "default_files": stored.default_files,
+        "peers": dict(stored.peers),
         **stored.unknown,
     }
 
@@ -117,6 +130,7 @@ def parse_applied(fields: Fields, typed: Fields) -> Applied:
             for network, positions in fields["positions"].items()
         },
         data=None if records is None else {name: _parse_record(record) for name, record in records.items()},
+        peers=_peers(fields.get("peers") or {}),
         unknown=_unknown(typed, applied_fields(Applied("", {}, {}, {}))),
     )
 
@@ -126,7 +140,7 @@ def applied_fields(applied: Applied) -> Fields:
     fields: dict[str, object] = {"host": applied.host, "placement": applied.placement, "positions": applied.positions}
     if applied.data is not None:
         fields["data"] = {name: _record_fields(record) for name, record in applied.data.items()}
-    return {**fields, **applied.unknown}
+    return {**fields, "peers": dict(applied.peers), **applied.unknown}
 
 
 def _parse_record(fields: Fields) -> DataRecord:
@@ -143,6 +157,15 @@ def _record_fields(record: DataRecord) -> Fields:
     }
     # Compose expands variables in extension fields too.
     return {key: [text.replace("$", "$$") for text in texts] for key, texts in lists.items() if texts}
+
+
+def _peers(value: object) -> Peers:
+    if not isinstance(value, dict):
+        raise ValueError
+    peers = dict(zip(_strings(list(value)), _strings(list(value.values())), strict=True))
+    if not all(re.fullmatch(PEER_NAME, peer.lower()) for peer in peers.values()):
+        raise ValueError
+    return {nickname: peer.lower() for nickname, peer in peers.items()}
 
 
 def _boolean(value: object) -> bool:

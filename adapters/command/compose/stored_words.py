@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 
-from adapters.command.compose import data
+from adapters.command.compose import data, identity
 from adapters.command.compose.placement import EXAMPLE, services_in, without
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.situation import Situation
@@ -16,7 +16,7 @@ def stored_words(project: Project, situation: Situation) -> tuple[list[str], lis
 
     Raises: Failure if there are none, or if such a service may have been renamed.
     """
-    words = situation.stored.placement
+    words = identity.with_nicknames(situation.stored.placement)
     if not words:
         hosts = listed(host.name for host in situation.hosts)
         raise Failure(f"{project.name} has no stored placement: name its hosts, {EXAMPLE}; the hosts are {hosts}")

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from adapters.command.compose import agent
+from adapters.command.compose import agent, identity
 from adapters.command.compose.engine import Compose, Daemon
 from adapters.command.compose.files import ENV, ProjectFiles, read_applied
 from adapters.command.compose.origin import differing_services, invocation_of, is_placed
@@ -50,10 +50,10 @@ class Surveyor:
         for known in (project.volumes, volumes):
             sources += (known[mount.name].directory for mount in mounts if mount.name in known)
         inspect = PathInspector()
-        return Situation(
+        situation = Situation(
             me=me,
             hosts=hosts,
-            replicas=agent.all_replicas(project.name, me) if hosts else {},
+            replicas=agent.all_replicas(project.name, hosts[0]) if hosts else {},
             stored=self.files.stored,
             stored_networks=self.files.stored_networks,
             applied=applied,
@@ -65,6 +65,7 @@ class Surveyor:
             paths={source: inspect(source) for source in dict.fromkeys(sources) if source},
             directories=Directories(os.getcwd(), os.path.realpath(daemon.info.directory)),
         )
+        return identity.translated(project, situation) if hosts else situation
 
     def _other_starts(self, containers: Sequence[DockerContainer], *, is_first: bool) -> Iterator[OtherStart]:
         project = self.project

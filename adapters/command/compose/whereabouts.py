@@ -125,9 +125,7 @@ def _applied_hosts(service: str, situation: Situation) -> list[str]:
     if applied is None:
         return []
     record = _records(situation).get(service)
-    hosts = applied.placement.get(service) or (record.hosts if record else ())
-    # This host may have been renamed since.
-    return [situation.me if host == applied.host else host for host in hosts]
+    return list(applied.placement.get(service) or (record.hosts if record else ()))
 
 
 def _overruled(service: str, containers: Sequence[Replica], situation: Situation) -> frozenset[str]:

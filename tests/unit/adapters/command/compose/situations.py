@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from adapters.command.compose.identity import translated
 from adapters.command.compose.plan import Plan, Request, plan_up
 from adapters.command.compose.project import Project
 from adapters.command.compose.situation import DockerNetwork, Host, Replica, Situation
@@ -12,7 +13,8 @@ from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
 from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
-HOSTS = [Host(name, is_connected=True, version="0.10.0") for name in "abc"]
+PEERS = {name: f"7e:00:00:00:00:0{name}" for name in "abcdef"}
+HOSTS = [Host(name, is_connected=True, version="0.10.0", peer=PEERS[name]) for name in "abc"]
 PATHS = {
     **{path: HostPath(path) for path in ("/shop/data", "/shop/live", "/srv/db", "/srv/media", "/var/log")},
     "/shop/app.sqlite": HostPath("/shop/app.sqlite", PathKind.FILE),
@@ -65,7 +67,7 @@ def here(service: str = "db", **fields: object) -> dict:
 
 def on(host: str, service: str = "db", state: str = "ready", **fields: object) -> dict:
     """Return the fields of a situation in which another host has a container."""
-    return {"replicas": {service: [Replica(host, f"shop-{service}-1", state, **fields)]}}
+    return {"replicas": {service: [Replica(host, f"shop-{service}-1", state, **({"peer": PEERS[host]} | fields))]}}
 
 
 def with_files(path: str) -> dict:
@@ -78,7 +80,8 @@ def situation(**fields: object) -> Situation:
 
 
 def plan(words: str, project: Project | None = None, request: dict | None = None, **fields: object) -> Plan:
-    return plan_up(project or shop(), situation(**fields), Request(words.split(), **(request or {})))
+    project = project or shop()
+    return plan_up(project, translated(project, situation(**fields)), Request(words.split(), **(request or {})))
 
 
 def after(words: str, project: Project | None = None, **fields: object) -> dict:
@@ -87,9 +90,15 @@ def after(words: str, project: Project | None = None, **fields: object) -> dict:
     return {"stored": earlier.stored, "applied": earlier.applied}
 
 
+def after_0_11(words: str, project: Project | None = None) -> dict:
+    """Return the same without what 0.11.0 did not record."""
+    files = after(words, project)
+    return {"stored": replace(files["stored"], peers={}), "applied": replace(files["applied"], peers={})}
+
+
 def after_0_10(words: str, project: Project | None = None) -> dict:
     """Return the same without what 0.10.0 did not record."""
-    files = after(words, project)
+    files = after_0_11(words, project)
     return files | {"applied": replace(files["applied"], data=None)}
 
 

@@ -9,7 +9,7 @@ from adapters.command.compose.project import COMPLETED
 from adapters.command.compose.situation import Host, Replica
 from tests.unit.adapters.command.compose.situations import HOSTS, plan, shop
 
-OLD_HOST = Host("b", is_connected=True, version="0.9.0")
+OLD_HOST = Host("b", is_connected=True, version="0.9.0", peer="7e:00:00:00:00:0b")
 
 
 @pytest.mark.parametrize(

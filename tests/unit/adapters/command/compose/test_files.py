@@ -19,7 +19,7 @@ from adapters.command.compose.declaration import digest_of
 from adapters.command.compose.stored import Applied, DataRecord, Stored
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath
-from tests.unit.adapters.command.compose.situations import NAMED, bind, plan, shop
+from tests.unit.adapters.command.compose.situations import NAMED, PEERS, bind, plan, shop
 
 SAMPLES_0_10, SAMPLES_0_11 = (Path(__file__).with_name(f"samples-{version}") for version in ("0.10.0", "0.11.0"))
 SAMPLE_PROJECT = shop(web={"volumes": [NAMED | {"read_only": True}]})
@@ -57,11 +57,15 @@ def install_samples(samples: Path) -> None:
     shutil.move("shop.yaml", host_directory.host_file("shop"))
 
 
-def test_the_files_of_0_10_0_are_read_and_weave_yaml_stays_as_it_is() -> None:
+def test_the_files_of_0_10_0_are_read_and_weave_yaml_only_gains_the_peer_names() -> None:
     install_samples(SAMPLES_0_10)
     assert files.read_applied("shop") == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}})
     assert convert("").stored == Stored("shop", ["a=db", "b"], ["shop_data"], default_files=True)
-    assert Path("weave.yaml").read_text() == (SAMPLES_0_10 / "weave.yaml").read_text()
+    peers = f"  peers:\n    a: '{PEERS['a']}'\n    b: '{PEERS['b']}'\n"
+    expected = (SAMPLES_0_10 / "weave.yaml").read_text().replace("networks:", f"{peers}networks:")
+    assert Path("weave.yaml").read_text() == expected
+    stored, applied = files.ProjectFiles(PlainVariables()).stored, files.read_applied("shop")
+    assert stored.peers == applied.peers == {"a": PEERS["a"], "b": PEERS["b"]}
 
 
 def test_the_files_of_0_11_0_are_read_and_their_placement_repeats_without_force() -> None:
@@ -166,6 +170,8 @@ def test_the_advice_to_rename_an_override_loses_no_file_and_breaks_no_list() -> 
         "x-weave: {project: a}\nnetworks: [a]",
         "{",
         "x-weave: {default_files: perhaps}",
+        "x-weave: {peers: [a]}",
+        "x-weave: {peers: {a: $B}}",
     ],
 )
 def test_a_damaged_weave_yaml_is_refused(text: str) -> None:
