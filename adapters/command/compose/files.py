@@ -139,6 +139,19 @@ class ProjectFiles:
             _write({ENV: None})
         _write(dict.fromkeys((*filter(_is_guard, self._guards), SHARED, host_file(project))))
 
+    def snapshot(self, project: str) -> dict[Path, str | None]:
+        """Return the text of each file that `save` may change; None if it does not exist."""
+        paths = (ENV, SHARED, host_file(project), *self._guards)
+        return {path: _text(path) if path.exists() else None for path in paths}
+
+    def restore(self, snapshot: dict[Path, str | None]) -> None:
+        """Undo `save`, also one that has failed halfway."""
+        if (text := snapshot[ENV]) is None:
+            _write({ENV.resolve(): None})
+        else:
+            _write_env(text)
+        _write({path: text for path, text in snapshot.items() if path != ENV and _text(path) != (text or "")})
+
     def _env_with(self, added: list[str]) -> str:
         return env_file.with_files(
             _text(ENV), self._separator, lambda it: self._are_default or self._is_dropped(it), added

@@ -56,6 +56,8 @@ class Request:
     timeout_s: int = TIMEOUT_S
     keeps_addresses: bool = True
     """Compose can pass options to an endpoint."""
+    arriving: Collection[str] = ()
+    """The services whose data `--send-to` brings to this host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,8 @@ def plan_up(project: Project, situation: Situation, request: Request) -> Plan:
     wanted = _wanted(project, applied.here, situation)
     needs, unobservable = _needs(project, applied, wanted, spanning, situation)
     remarks += (*override.notes, *missing, *notes.differences(project, applied, override, situation))
-    remarks += notes.data_notes(project, applied, found, rearrangement.removed, situation)
+    not_arriving = [evidence for evidence in found if evidence.service not in request.arriving]
+    remarks += notes.data_notes(project, applied, not_arriving, rearrangement.removed, situation)
     remarks += _request_notes(applied.here, wanted, rearrangement, request)
     downloads = list(_pulls(project, wanted)) if request.pulls else []
     changes: list[Step] = [CheckFiles(contents), *([CheckDriver()] if rearrangement.networks else [])]
