@@ -13,8 +13,9 @@ from __future__ import annotations
 from core.component import Component
 from core.context import Context
 from core.facts.keys import ephemeral_key, home_key, read_link_key
+from core.facts.priorities import Priority
 from core.facts.removed_peers import Position, position, removed_peers
-from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
+from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import required_voters
@@ -88,8 +89,10 @@ class EphemeralHosts(Component):
     def facts_changed(self) -> None:
         """Publish whether this host is ephemeral, start the checks if any is, and get a lease without delay."""
         context, record = self._context, self._record
-        if record != context.facts.get(context.me, ephemeral_key(), EphemeralRecord):
-            context.write(gone(ephemeral_key(), EphemeralRecord) if record is None else put(ephemeral_key(), record))
+        if record is None:
+            context.publisher.withdraw(ephemeral_key(), EphemeralRecord)
+        else:
+            context.publisher.publish(ephemeral_key(), record, Priority.ESSENTIAL)
         if not self._is_checking and context.facts.has(EphemeralRecord):
             self._is_checking = True
             context.timer(TIMER, CHECK_MS)

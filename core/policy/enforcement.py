@@ -23,7 +23,7 @@ from core.events import (
     RemotePodsListed,
 )
 from core.facts.keys import attachment_key, enforced_key, node_key
-from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord, gone, put
+from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord
 from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.plan import EXPOSED
 from core.kernel.policy_objects import NO_SET, EgressFirewall, PolicyChange, PolicyPort, PolicyTables
@@ -178,9 +178,10 @@ class Enforcement(Component):
     def timer(self, name: str) -> None:
         """Publish the digest of the policies that this host enforces."""
         self._is_report_due, enforced = False, self._enforced()
-        if enforced != self._reported() and self._context.room:
-            record = EnforcedRecord(enforced)
-            self._context.write(put(enforced_key(), record) if enforced else gone(enforced_key(), EnforcedRecord))
+        if enforced:
+            self._context.publisher.publish(enforced_key(), EnforcedRecord(enforced))
+        else:
+            self._context.publisher.withdraw(enforced_key(), EnforcedRecord)
 
     # Internal.
 
@@ -190,7 +191,7 @@ class Enforcement(Component):
         return f"{self.registry.digest:016x}" if is_complete else ""
 
     def _reported(self) -> str:
-        record = self._context.facts.get(self._context.me, enforced_key(), EnforcedRecord)
+        record = self._context.publisher.get(enforced_key(), EnforcedRecord)
         return "" if record is None else record.digest
 
     def _is_first(self) -> bool:

@@ -17,19 +17,19 @@ from core.context import Context
 from core.events import ContainerGone, SetWorkload
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_workload_key, workload_key
+from core.facts.priorities import Priority
 from core.facts.types import AttachmentRecord, WorkloadRecord, gone, put
 from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import CONTAINER_SIZE_MAX, PeerName, RequestId
-from crdt.fact import FACT_BODY_SIZE_MAX, STREAM_SIZE_MAX
+from crdt.fact import FACT_BODY_SIZE_MAX
 
 TEXT_SIZE_MAX = 512
 """Bytes of a name, label or port. Kubernetes' longest label has 381."""
 PART_SIZE_MAX = FACT_BODY_SIZE_MAX - 4 * TEXT_SIZE_MAX
 """Bytes of the labels and ports in one fact. The rest is for the names."""
-USUAL_SIZE, RESERVED_STREAM_SIZE = 5 * 1024, STREAM_SIZE_MAX // 4
-"""Bytes. A workload larger than `USUAL_SIZE` must leave `RESERVED_STREAM_SIZE` of the stream free. Otherwise, one pod
-could prevent all others from starting."""
+USUAL_SIZE = 5 * 1024
+"""Bytes. A larger workload has a lower priority. Otherwise, one pod could prevent all others from starting."""
 GONE_MAX = 1_024
 """How many exited containers are remembered, in case facts about them arrive later from a previous incarnation."""
 PORT = re.compile(r"[^=/\s]+=([1-9][0-9]{0,4})/(tcp|udp|sctp)")
@@ -142,7 +142,7 @@ class Workloads(Component):
             return ""
         before = (workload_of(context.facts, context.me, container) for container in self._containers_of(command))
         growth = sum(size - (0 if record is None else _size(record)) for record in before)
-        left = max(0, context.size_left - RESERVED_STREAM_SIZE)
+        left = context.room_for(Priority.LARGE_WORKLOAD)
         if growth <= left:
             return ""
         return (

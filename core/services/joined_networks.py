@@ -22,6 +22,7 @@ from core.component import Component
 from core.context import Context
 from core.events import AttachRequested, DetachRequested, ExposeOnNetwork, HideFromNetwork, RequestCancelled
 from core.facts.keys import joined_key
+from core.facts.priorities import Priority
 from core.facts.types import AddressRecord, AttachmentRecord, JoinedRecord, RetiredRecord, gone, put
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.plan import EXPOSED
@@ -29,7 +30,6 @@ from core.kernel.reconciler import Reconciler
 from core.log_level import LogLevel
 from core.networks.addresses import NetworkAddresses
 from core.ordered_set import OrderedSet
-from core.services.local_endpoints import RESERVED_STREAM_SIZE
 from core.services.network_members import NetworkMembers, network_name_problem
 from core.types import NOBODY, Cidr, RequestId, Subnet
 
@@ -324,7 +324,7 @@ class JoinedNetworks(Component):
     def _publish_problem(self, network: str, problem: str) -> None:
         """Publish a problem, so that `weave service ls` shows it on every host."""
         record, problem = self._record(network), problem[:PROBLEM_SIZE_MAX]
-        if problem == record.problem or (problem and self._context.room <= RESERVED_STREAM_SIZE):
+        if problem == record.problem or (problem and not self._context.room_for(Priority.ENDPOINT)):
             return
         self._publish(replace(record, problem=problem))
         if problem:

@@ -59,7 +59,47 @@ def facts() -> str:
     for kind, shape in KINDS.items():
         summary = (shape.__doc__ or "").partition("\n\n")[0]
         lines.append(f"| `{kind}` | {' '.join(summary.split())} |")
-    return "\n".join(lines) + "\n"
+    return "\n".join((*lines, "", *_fact_recovery(), "", *_fact_priorities())) + "\n"
+
+
+def _fact_recovery() -> list[str]:
+    from core.facts.recovery import DESCRIPTIONS, RULES
+    from core.facts.types import KINDS
+
+    names = {method: str(method.name).lower().replace("_", " ") for method in DESCRIPTIONS}
+    lines = [
+        "## Recovery",
+        "",
+        "A host whose journal was lost or restored from a backup starts a new stream. Facts return by these methods:",
+        "",
+        *(f"* **{names[method].capitalize()}.** {text}" for method, text in DESCRIPTIONS.items()),
+        "",
+        "| Type | Methods | What a restore loses |",
+        "|---|---|---|",
+    ]
+    for kind, shape in KINDS.items():
+        rule = RULES[shape]
+        lines.append(f"| `{kind}` | {', '.join(names[method] for method in rule.recovery)} | {rule.loss} |")
+    return lines
+
+
+def _fact_priorities() -> list[str]:
+    from core.facts.priorities import Priority
+    from crdt.fact import STREAM_SIZE_MAX
+
+    lines = [
+        "## Priorities",
+        "",
+        f"A host's stream holds {STREAM_SIZE_MAX // 1024:,} KiB. A request that does not fit is rejected.",
+        "A derived fact waits until there is room. Eviction starts at the bottom of this table.",
+        "",
+        "| Facts | KiB that a new one must leave free | Evicted below this many free KiB |",
+        "|---|---|---|",
+    ]
+    for priority in Priority:
+        evicted_below = priority.evict_below_size // 1024 or "Never"
+        lines.append(f"| {priority.description} | {priority.reserved_size // 1024} | {evicted_below} |")
+    return lines
 
 
 def simulator_steps() -> str:

@@ -19,6 +19,7 @@ from core.context import Context
 from core.effects import SaveAccessList, Send
 from core.events import LinkUp, Persisted, Received
 from core.facts.keys import admission_key, host_key_key
+from core.facts.priorities import Priority
 from core.facts.types import AccessRecord, AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, gone, put
 from core.health.diagnostic import ReportedProblem
 from core.log_level import LogLevel
@@ -297,8 +298,8 @@ class Admission(Component):
             revocations=self._list.revocations if self._list is not None else before.revocations if before else "",
             passwords=config.invitation_tags,
         )
-        if key and record != before:
-            context.write(put(host_key_key(), record))
+        if key:
+            context.publisher.publish(host_key_key(), record, Priority.ESSENTIAL)
 
     def _republish(self, access: AccessList) -> None:
         """Publish what only this host's saved copy has, because all hosts that had the facts have lost them."""
