@@ -70,6 +70,12 @@ def data_of(project: Project, service: str, situation: Situation) -> list[Storag
     return list(dict.fromkeys((*in_use, *(storage for storage in defined if storage.target not in targets))))
 
 
+def mount_sources(project: Project, service: str, situation: Situation) -> list[str]:
+    """Return the volumes and paths that a new container of a service would mount, whether they are data or not."""
+    sources = (_source(mount, project, situation) for mount in project.services[service].mounts)
+    return [source.name if isinstance(source, Volume) else source.path for source in sources if source]
+
+
 def is_on_shared_storage(project: Project, service: str, situation: Situation) -> bool:
     """Return whether a service writes to a volume or directory that is no data, such as an NFS export."""
     mounts = (mount for mount in project.services[service].mounts if mount.is_writable)

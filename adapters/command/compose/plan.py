@@ -218,7 +218,11 @@ def _contents(
     placement, converted = place(project.services, words), override.document["networks"]
     before = situation.applied or Applied(situation.me, {}, {})
     applied = replace(
-        before, host=situation.me, placement=placement, data=data_records(project, found, placement, situation)
+        before,
+        host=situation.me,
+        directory=situation.directories.project,
+        placement=placement,
+        data=data_records(project, found, placement, situation),
     )
     positions = host_part.number(project, applied.here, converted if keeps_addresses else (), before.positions)
     mentioned = (situation.me, *hosts_in(words), *applied.hosts_with_data)

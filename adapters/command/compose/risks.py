@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from adapters.command.compose import data, identity, networks, origin
+from adapters.command.compose import checkouts, data, identity, networks, origin
 from adapters.command.compose.copy_advice import advice_for
 from adapters.command.compose.data import Kind
 from adapters.command.compose.moves import Change, Move, move_of
@@ -35,6 +35,7 @@ def risks_of(project: Project, contents: Contents, found: Sequence[Whereabouts],
         *_wrong_place(project, contents, situation),
         *origin.lost_options(project, situation),
         *origin.changed_mounts(project, situation),
+        *checkouts.abandoned_data(project, contents.applied.here, situation),
         *_lost_in_takeover(project, situation),
         *_lost_in_renaming(project, contents, found, situation),
     )

@@ -108,7 +108,7 @@ class Situation:
     images: Mapping[str, Image]
     """By service."""
     paths: Mapping[str, HostPath]
-    """Each path that the project or a container mounts."""
+    """Each path that the project or a container mounts, and those that earlier starts have used."""
     directories: Directories
     renamed: Mapping[str, str] = field(default_factory=dict)
     """Today's name for each nickname in the files that has changed (`identity.py`)."""

@@ -67,6 +67,8 @@ class Applied:
     positions: Positions
     data: Mapping[str, DataRecord] | None = None
     """By service, for those that have data. None if 0.10.0 has written the file."""
+    directory: str = ""
+    """The project's real directory; empty if 0.11.0 has written the file."""
     peers: Peers = field(default_factory=dict)
     unknown: Fields = field(default_factory=dict)
 
@@ -130,6 +132,7 @@ def parse_applied(fields: Fields, typed: Fields) -> Applied:
             for network, positions in fields["positions"].items()
         },
         data=None if records is None else {name: _parse_record(record) for name, record in records.items()},
+        directory=unescaped(str(fields.get("directory") or "")),
         peers=_peers(fields.get("peers") or {}),
         unknown=_unknown(typed, applied_fields(Applied("", {}, {}, {}))),
     )
@@ -140,7 +143,7 @@ def applied_fields(applied: Applied) -> Fields:
     fields: dict[str, object] = {"host": applied.host, "placement": applied.placement, "positions": applied.positions}
     if applied.data is not None:
         fields["data"] = {name: _record_fields(record) for name, record in applied.data.items()}
-    return {**fields, "peers": dict(applied.peers), **applied.unknown}
+    return {**fields, "directory": _escaped(applied.directory), "peers": dict(applied.peers), **applied.unknown}
 
 
 def _parse_record(fields: Fields) -> DataRecord:
@@ -155,8 +158,12 @@ def _record_fields(record: DataRecord) -> Fields:
         "overruled": record.overruled,
         "former_names": record.former_names,
     }
-    # Compose expands variables in extension fields too.
-    return {key: [text.replace("$", "$$") for text in texts] for key, texts in lists.items() if texts}
+    return {key: [_escaped(text) for text in texts] for key, texts in lists.items() if texts}
+
+
+def _escaped(text: str) -> str:
+    """Compose expands variables in extension fields too."""
+    return text.replace("$", "$$")
 
 
 def _peers(value: object) -> Peers:

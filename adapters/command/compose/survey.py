@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 
@@ -13,9 +13,10 @@ from adapters.command.compose.files import ENV, ProjectFiles, read_applied
 from adapters.command.compose.origin import differing_services, invocation_of, is_placed
 from adapters.command.compose.project import Project
 from adapters.command.compose.situation import Host, Invocation, OtherStart, Situation
+from adapters.command.compose.stored import Applied
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.storage import Directories, PathInspector
+from adapters.shared.docker.storage import Directories, PathInspector, Volume
 
 ALL_PROFILES = "--profile=*"
 
@@ -44,11 +45,7 @@ class Surveyor:
         network_names = [network.name for network in project.networks.values()]
         containers = daemon.containers(project.name, network_names, os.getcwd())
         volumes, applied = daemon.volumes(), read_applied(project.name)
-        own = (container for container in containers if project.service_of(container))
-        mounts = [mount for _, mount in project.mounts()] + [mount for it in own for mount in it.mounts]
-        sources = [mount.source for mount in mounts if mount.kind == "bind"]
-        for known in (project.volumes, volumes):
-            sources += (known[mount.name].directory for mount in mounts if mount.name in known)
+        sources = _paths_to_inspect(project, containers, volumes, applied)
         inspect = PathInspector()
         situation = Situation(
             me=me,
@@ -120,6 +117,20 @@ class Surveyor:
         # A file that existed at the start was left out on purpose, such as an override for development.
         created_s = min(datetime.fromisoformat(container.created_at).timestamp() for container in containers)
         return any(os.stat(name).st_mtime < created_s for name in own if name not in used)
+
+
+def _paths_to_inspect(
+    project: Project, containers: Sequence[DockerContainer], volumes: Mapping[str, Volume], applied: Applied | None
+) -> Iterator[str]:
+    own = [container for container in containers if project.service_of(container)]
+    mounts = [mount for _, mount in project.mounts()] + [mount for container in own for mount in container.mounts]
+    yield from (mount.source for mount in mounts if mount.kind == "bind")
+    for known in (project.volumes, volumes):
+        yield from (known[mount.name].directory for mount in mounts if mount.name in known)
+    yield from (invocation_of(container).directory for container in own)
+    if applied and applied.data:
+        records = (applied.data[name] for name in applied.here if name in applied.data)
+        yield from (source for record in records for source in record.storage if os.path.isabs(source))
 
 
 def _real(paths: Sequence[str]) -> list[str]:

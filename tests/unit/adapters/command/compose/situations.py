@@ -93,7 +93,7 @@ def after(words: str, project: Project | None = None, **fields: object) -> dict:
 def after_0_11(words: str, project: Project | None = None) -> dict:
     """Return the same without what 0.11.0 did not record."""
     files = after(words, project)
-    return {"stored": replace(files["stored"], peers={}), "applied": replace(files["applied"], peers={})}
+    return {"stored": replace(files["stored"], peers={}), "applied": replace(files["applied"], peers={}, directory="")}
 
 
 def after_0_10(words: str, project: Project | None = None) -> dict:

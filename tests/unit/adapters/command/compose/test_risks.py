@@ -10,11 +10,13 @@ from adapters.command.compose.plan import Request, refuse_risks
 from adapters.command.compose.situation import Image, Invocation, OtherStart
 from adapters.command.compose.stored import Stored
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.storage import Volume
+from adapters.shared.docker.storage import Directories, HostPath, Volume
+from core.defaults import COMPOSE_PROJECT
 from tests.unit.adapters.command.compose.situations import (
     ANONYMOUS,
     HOSTS,
     NAMED,
+    PATHS,
     VOLUME_HERE,
     after,
     after_0_10,
@@ -47,6 +49,19 @@ def started_with(project: str = "shop", directory: str = "/shop", *files: str, e
     return {"other_starts": [OtherStart(invocation, ("db",), has_other_files=len(files) > 1)]}
 
 
+def in_a_clone(*, has_old_files: bool = True) -> dict:
+    """Return the fields of a situation in which the command runs in /clone, and no longer in /shop."""
+    old = {path: HostPath(path, has_files=has_old_files) for path in ("/shop", "/shop/data")}
+    return {"directories": Directories("/clone"), "paths": PATHS | old | {"/clone/data": HostPath("/clone/data")}}
+
+
+IN_CLONE = shop(db=bind("/clone/data"))
+PLACED_LABELS = {
+    **container("db").labels,
+    f"{COMPOSE_PROJECT}.working_dir": "/shop",
+    f"{COMPOSE_PROJECT}.config_files": "compose.yaml,/var/lib/weave-compose/shop.yaml",
+}
+RUNS_IN_SHOP = here(path="/shop/data", Config={"Labels": PLACED_LABELS})
 RISKY = {
     # This host gives data away.
     "a running database": ("b=db a", shop(), here(), f"db {MOVE} a to b without its data: volume shop_data"),
@@ -125,6 +140,10 @@ RISKY = {
     "a variable of the shell": ("a", IN_PROJECT, here(path="/shop/live"), "would get directory /shop/data"),
     "a mount that the files lack": ("a", shop(db={}), here(), "would get none"),
     "an anonymous volume that gets a name": ("a", shop(), here(volume=ANONYMOUS), "would get volume shop_data"),
+    # A second checkout
+    "a clone": ("a", IN_CLONE, RUNS_IN_SHOP | after_0_11("a", IN_PROJECT) | in_a_clone(), "started from /shop,"),
+    "a clone after down": ("a", IN_CLONE, after("a", IN_PROJECT) | in_a_clone(), "in /shop/data behind.*:ro"),
+    "a clone with other variables": ("a", IN_SRV, VOLUME_HERE | after("a") | in_a_clone(), "in shop_data behind"),
     # The files
     "another name": ("a", shop(), {"stored": Stored("shop-main")}, "placed as the project shop-main"),
     "not this host": ("b", shop(), {}, "does not name this host"),
@@ -136,6 +155,19 @@ RISKY = {
     ),
 }
 HARMLESS = {
+    "a moved directory": ("", IN_CLONE, RUNS_IN_SHOP | after("a", IN_PROJECT) | in_a_clone(has_old_files=False)),
+    "a clone with the same volume": ("a", shop(), VOLUME_HERE | after("a") | in_a_clone()),
+    "a clone on a host without the data": ("", IN_CLONE, after("b=db a", IN_PROJECT) | in_a_clone()),
+    "a clone that only reads the path": (
+        "a",
+        shop(db=bind("/clone/data", read_only=True)),
+        RUNS_IN_SHOP | after("a", IN_PROJECT) | in_a_clone(),
+    ),
+    "a directory that is edited in the same checkout": (
+        "",
+        IN_SRV,
+        RUNS_IN_SHOP | after("a", IN_PROJECT) | {"paths": in_a_clone()["paths"]},
+    ),
     "a new installation": ("b=db a", IN_PROJECT, {}),
     "a conversion": ("a=db b", shop(), {"containers": [container("db", volume="shop_data"), container("web")]}),
     "a conversion after down": ("a=db b", IN_PROJECT, with_files("/shop/data")),
