@@ -16,11 +16,12 @@ from enum import Enum
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
+DOCKER_DIRECTORY = "/var/lib/docker"
 SYSTEM_TREES = (
     # The kernel's and the daemons' interfaces.
     *("/dev", "/proc", "/run", "/sys", "/var/run"),
     # Temporary files, logs, and the container engine's own state.
-    *("/tmp", "/var/log", "/var/lib/containerd", "/var/lib/docker"),
+    *("/tmp", "/var/log", "/var/lib/containerd", DOCKER_DIRECTORY),
     # What the distribution installs.
     *("/bin", "/boot", "/lib", "/lib64", "/sbin", "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/libexec", "/usr/sbin"),
     *("/usr/share/ca-certificates", "/usr/share/fonts", "/usr/share/zoneinfo"),
@@ -82,7 +83,7 @@ class Directories(NamedTuple):
     """The directories that `is_data` treats specially, without symbolic links."""
 
     project: str
-    docker: str = "/var/lib/docker"
+    docker: str = DOCKER_DIRECTORY
 
 
 def is_data(source: Volume | HostPath, directories: Directories, *, is_writable: bool) -> bool:
@@ -99,7 +100,9 @@ def is_data(source: Volume | HostPath, directories: Directories, *, is_writable:
     path = PurePath(source.path)
     # The project itself may be in /tmp, or in a volume of a stack manager.
     is_in_project = directories.project != "/" and path.is_relative_to(directories.project)
-    if is_in_project or path.is_relative_to(REMOVABLE_DISKS):
+    # A stack manager mounts `volumes` itself, to browse those of its own host.
+    is_in_volume = any(PurePath(root, "volumes") in path.parents for root in (DOCKER_DIRECTORY, directories.docker))
+    if is_in_project or is_in_volume or path.is_relative_to(REMOVABLE_DISKS):
         return True
     return not any(path.is_relative_to(tree) for tree in (*SYSTEM_TREES, directories.docker))
 

@@ -15,6 +15,7 @@ DIRECTORIES = Directories("/tmp/shop", docker="/mnt/docker")
 DATA = (
     *("/srv/db", "/etc/letsencrypt", "/etc/pihole/gravity.db", "/home/me", "/var/lib/postgresql", "/var/tmp/db"),
     *("/usr/local/var/db", "/run/media/me/disk", "/tmp/shop/data", "/tmpfiles", "/var/logbook"),
+    *("/var/lib/docker/volumes/db", "/mnt/docker/volumes/db/_data"),
 )
 NO_DATA = (
     *("/", "/tmp", "/tmp/cache", "/var/log/nginx", "/var/lib/docker/containers", "/mnt/docker/volumes", "/etc"),
