@@ -154,5 +154,7 @@ def _is_as_created(path: str, modified_s: float) -> bool:
         created_s = float(subprocess.check_output(("stat", "--format=%.3W", path), env={"LC_ALL": "C"}, text=True))
     except (OSError, subprocess.CalledProcessError, ValueError):
         return False
+    # The `stat` of uutils prints whole seconds.
+    rounding_s = 1 if created_s.is_integer() else 0
     # It is 0 on a file system that does not record it.
-    return created_s > 0 and modified_s < created_s + CREATION_S
+    return created_s > 0 and modified_s < created_s + rounding_s + CREATION_S

@@ -81,6 +81,17 @@ def test_a_file_that_is_as_it_was_copied_has_not_been_used(tmp_path: Path) -> No
     assert PathInspector()(str(path))[1:3] == (PathKind.FILE, False)
 
 
+@pytest.mark.parametrize(("created", "is_used"), [("100", False), ("100.100", True), ("99", True)])
+def test_a_creation_time_in_whole_seconds_is_allowed_its_rounding(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, created: str, is_used: bool
+) -> None:
+    path = tmp_path / "nginx.conf"
+    path.write_text("events {}")
+    os.utime(path, (100.9, 100.9))
+    monkeypatch.setattr(subprocess, "check_output", lambda *_, **__: f"{created}\n")
+    assert PathInspector()(str(path)).has_files is is_used
+
+
 def test_the_last_mount_at_a_path_counts_and_its_name_is_unescaped() -> None:
     mounts = "systemd-1 /mnt/my\\040nas autofs rw 0 0\nnas:/ /mnt/my\\040nas nfs4 rw 0 0\n"
     assert file_systems(mounts) == {"/mnt/my nas": "nfs4"}
