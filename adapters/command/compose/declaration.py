@@ -34,14 +34,21 @@ def declaration_of(project: Project, words: Sequence[str], applied: Applied, con
 def digest_of(text: bytes) -> str:
     """Return a digest of a Compose file that ignores comments, layout and the values of variables.
 
-    It is empty for a file that only Compose can parse.
+    Of a file that only Compose can parse, the comments count too.
     """
+    # Unlike Compose, PyYAML rejects a tab before a comment, after a colon, and in the indentation of JSON.
+    contents = _parsed(text) or _parsed(text.replace(b"\t", b" ")) or b" ".join(text.split())
+    return hashlib.sha256(contents).hexdigest()[:DIGEST_SIZE]
+
+
+def _parsed(text: bytes) -> bytes:
+    """Return a canonical form of a YAML file; empty if it cannot be parsed."""
     try:
         # Unlike the document, the events do not grow with its aliases.
         events = list(yaml.parse(text, yaml.SafeLoader))
     except yaml.YAMLError:
-        return ""
+        return b""
     parts = [
         (type(event).__name__, *(getattr(event, key, None) for key in ("tag", "anchor", "value"))) for event in events
     ]
-    return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:DIGEST_SIZE]
+    return json.dumps(parts).encode()

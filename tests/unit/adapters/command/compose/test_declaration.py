@@ -31,6 +31,7 @@ def test_a_declaration_has_names_but_no_paths_or_values() -> None:
 @pytest.mark.parametrize(
     "text",
     [
+        FILE.replace(b"}\n", b"}\t# pinned\n"),
         b"# A note\n" + FILE,
         FILE.replace(b"\n", b"\r\n"),
         b"\xef\xbb\xbf" + FILE,
@@ -42,5 +43,6 @@ def test_the_digest_ignores_how_a_file_was_saved(text: bytes) -> None:
     assert len(digest_of(text)) == 4
 
 
-def test_a_file_that_only_compose_can_parse_has_no_digest() -> None:
-    assert digest_of(b'{\n\t"services": {}}') == digest_of(b"\xff") == ""
+@pytest.mark.parametrize("text", [b'{\n\t"services": {"web": {}}}', FILE + b"x-url: [http://a?b]\n", FILE + b"\xff"])
+def test_an_edit_changes_the_digest_of_a_file_that_pyyaml_rejects(text: bytes) -> None:
+    assert digest_of(text.replace(b"\n", b"\r\n")) == digest_of(text) != digest_of(text.replace(b"web", b"app"))
