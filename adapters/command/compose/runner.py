@@ -11,7 +11,7 @@ from typing import assert_never
 from adapters.command.compose import gateway
 from adapters.command.compose.engine import Compose, Daemon
 from adapters.command.compose.files import ProjectFiles
-from adapters.command.compose.host_directory import locked
+from adapters.command.compose.host_directory import HOST_DIRECTORY, locked
 from adapters.command.compose.override import NO_IPAM
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.start import Starter, await_services
@@ -112,8 +112,25 @@ class Runner:
             self.compose(own, "build", *dict.fromkeys(builders.values()))
 
     def _check_files(self, contents: Contents) -> None:
-        texts = self.files.overrides(self.project.name, contents).values()
-        with tempfile.TemporaryDirectory() as directory:
+        try:
+            self._try_overrides(list(self.files.overrides(self.project.name, contents).values()))
+        except Failure:
+            self._check_access()
+            raise
+
+    def _check_access(self) -> None:
+        try:
+            self._try_overrides(["services: {}\n"])
+        except Failure as error:
+            raise Failure(
+                f"Compose cannot read the files in {HOST_DIRECTORY}, so nothing was changed. A confined Compose, such "
+                "as that of Docker's snap, is unsupported: install Docker from its own repository "
+                "(https://docs.docker.com/engine/install/), or see 'weave help compose-override'"
+            ) from error
+
+    def _try_overrides(self, texts: Sequence[str]) -> None:
+        """Let Compose read some overrides from the directory of the host's file."""
+        with tempfile.TemporaryDirectory(prefix=".trial-", dir=HOST_DIRECTORY) as directory:
             paths = [Path(directory, f"{index}.yaml") for index in range(len(texts))]
             for path, text in zip(paths, texts, strict=True):
                 path.write_text(text)
