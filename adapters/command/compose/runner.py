@@ -76,6 +76,7 @@ class Runner:
             case RemoveContainers(names):
                 self.daemon.command("stop", *names)
                 self.daemon.command("rm", *names)
+                print_stderr(f"removed these containers, and kept their volumes: {listed(names)}")
             case RemoveNetworks(names):
                 self.daemon.command("network", "rm", *names)
             case RecreateServices(services, overrides):

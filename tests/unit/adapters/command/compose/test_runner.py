@@ -9,8 +9,9 @@ import pytest
 
 from adapters.command.compose import runner
 from adapters.command.compose.runner import Runner
-from adapters.command.compose.steps import CheckFiles
+from adapters.command.compose.steps import CheckFiles, RemoveContainers
 from adapters.shared.command_line import Failure
+from tests.laws.compose_model import ModelHost
 from tests.unit.adapters.command.compose.situations import plan, shop
 
 
@@ -52,3 +53,11 @@ def test_a_compose_that_cannot_read_the_hosts_file_is_told_from_an_invalid_proje
     with pytest.raises(Failure, match=error):
         Runner(ConfinedCompose(tmp_path / hidden), None, OneOverride(text), shop(), "a").run(steps)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_each_removed_container_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    host = ModelHost("a", {"db": "", "web": ""})
+    host(host.own, "up")
+    Runner(host, host, host, host.project, "a").run([RemoveContainers(["shop-db-1", "shop-web-1"])])
+    assert host.containers() == []
+    assert "shop-db-1, shop-web-1" in capsys.readouterr().err
