@@ -20,7 +20,7 @@ from pathlib import Path
 from adapters.command.compose import env_file, env_update
 from adapters.command.compose.config import ComposeError, Fields, read_config, to_yaml
 from adapters.command.compose.declaration import digest_of
-from adapters.command.compose.engine import GUARD_VARIABLE, Compose
+from adapters.command.compose.engine import GUARD_VARIABLE, Compose, run
 from adapters.command.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
 from adapters.command.compose.stored import (
     APPLIED_KEY,
@@ -92,6 +92,11 @@ class ProjectFiles:
             yield f"Compose does not read {OWN_OVERRIDE}; if it should, list it in {env_file.VARIABLE} in {ENV}"
         if not ENV.resolve().is_relative_to(Path.cwd()):
             yield f"{ENV} links to {ENV.resolve()}, whose COMPOSE_FILE breaks any other project that reads it"
+        if untracked := _untracked([str(SHARED), *map(str, self._guards)]):
+            yield (
+                f"commit {' and '.join(untracked)} to git, so that a clean checkout keeps the placement, and "
+                "'docker compose up' fails there instead of starting all services"
+            )
 
     def is_replaced(self, entry: str) -> bool:
         """Return whether a file is one of ours, or one that the placement supersedes."""
@@ -241,6 +246,18 @@ def _default_files() -> list[str]:
             f"other names as COMPOSE_FILE in its {ENV}"
         )
     return main[:1] + [name for name in OVERRIDE_NAMES if Path(name).exists() and not _is_guard(Path(name))][:1]
+
+
+def _untracked(names: list[str]) -> list[str]:
+    """Return the files that the git work tree around the project does not track; none if there is no such tree."""
+    if not any(os.path.exists(directory / ".git") for directory in (Path.cwd(), *Path.cwd().parents)):
+        return []
+    try:
+        tracked = run("git", "ls-files", "-z", "--", *names).split("\0")
+    except Failure:
+        # Git is not installed, or refuses another user's repository.
+        return names
+    return [name for name in names if name not in tracked]
 
 
 def _is_ours(entry: str) -> bool:

@@ -18,8 +18,7 @@ def stored_words(project: Project, situation: Situation) -> tuple[list[str], lis
     """
     words = identity.with_nicknames(situation.stored.placement)
     if not words:
-        hosts = listed(host.name for host in situation.hosts)
-        raise Failure(f"{project.name} has no stored placement: name its hosts, {EXAMPLE}; the hosts are {hosts}")
+        raise Failure(_without_placement(project, situation))
     earlier = (*services_in(*words), *(situation.applied.placement if situation.applied else ()))
     gone = [name for name in earlier if name not in project.services and not project.is_partial]
     # After `down`, nothing shows whether a service had data, but its successor would have some too.
@@ -33,6 +32,21 @@ def stored_words(project: Project, situation: Situation) -> tuple[list[str], lis
         )
     note = f"the Compose file no longer has {listed(gone)}; 'docker compose up -d --remove-orphans' removes containers"
     return without(words, gone), [note] if gone else []
+
+
+def _without_placement(project: Project, situation: Situation) -> str:
+    if situation.applied is None:
+        hosts = listed(host.name for host in situation.hosts)
+        return f"{project.name} has no stored placement: name its hosts, {EXAMPLE}; the hosts are {hosts}"
+    services: dict[str, list[str]] = {situation.me: []}
+    for name in project.services:
+        for host in situation.applied.placement.get(name, ()):
+            services.setdefault(identity.nickname_of(host), []).append(name)
+    words = (f"{host}={','.join(names)}" for host, names in sorted(services.items()))
+    return (
+        f"{project.name} has no stored placement in this directory: restore weave.yaml, or repeat the placement that "
+        f"this host has last applied: weave compose-up {shlex.join(words)}"
+    )
 
 
 def _has_data(project: Project, service: str, situation: Situation) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 
@@ -195,3 +196,13 @@ def test_a_deeply_nested_key_in_weave_yaml_is_refused(key: str, depth: int) -> N
     Path("weave.yaml").write_text(f"{{{key}: " + '{"later": ' * depth + "1" + "}" * (depth + 1))
     with pytest.raises(Failure, match="is nested too deeply: repair it"):
         convert()
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+def test_the_files_to_commit_are_named_until_git_tracks_them() -> None:
+    subprocess.run(("git", "init", "-q", ".."), check=True)
+    assert "commit weave.yaml and compose.override.yml to git" in "".join(convert().notes())
+    subprocess.run(("git", "add", "weave.yaml"), check=True)
+    assert "commit compose.override.yml to git" in "".join(convert().notes())
+    subprocess.run(("git", "add", "compose.override.yml"), check=True)
+    assert list(convert().notes()) == []

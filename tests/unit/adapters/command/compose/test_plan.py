@@ -81,6 +81,11 @@ def test_another_hosts_service_keeps_its_image_unless_it_has_none() -> None:
 
 REFUSED = {
     "no stored placement": ("", shop(), {}),
+    "last applied: weave compose-up a= b=db,web c=web$": (
+        "",
+        shop(),
+        {"applied": after("a= b=db,web c=web")["applied"]},
+    ),
     "no host 'd'": ("a d", shop(), {}),
     "no service 'dbs'": ("a=dbs b", shop(), {}),
     "no host runs web": ("a=db", shop(), {}),
