@@ -52,7 +52,7 @@ GUARD_TEXT = f"""\
 {MARK}up'. Compose reads this file only if it ignores .env, and would then start all services here.
 # Put your own overrides into {OWN_OVERRIDE}, and repeat that command.
 x-weave: ${{{GUARD_VARIABLE}:?this project spans hosts. Run Compose in its directory and without --env-file. \
-In a new copy, run weave compose-up first}}
+In a new copy, run weave compose-up first. If you have uninstalled weavenet, delete this file}}
 """
 UNFINISHED = f"x-weave-unfinished: ${{{GUARD_VARIABLE}:?weave compose-up has not finished. Repeat that command}}\n"
 

@@ -206,3 +206,11 @@ def test_the_files_to_commit_are_named_until_git_tracks_them() -> None:
     assert "commit compose.override.yml to git" in "".join(convert().notes())
     subprocess.run(("git", "add", "compose.override.yml"), check=True)
     assert list(convert().notes()) == []
+
+
+def test_the_warning_before_a_reset_lists_the_placed_projects(capsys: pytest.CaptureFixture[str]) -> None:
+    host_directory.warn_of_placed_projects()
+    assert capsys.readouterr().err == ""
+    convert()
+    host_directory.warn_of_placed_projects()
+    assert ": shop; in the directory of each, run 'weave compose-up --undo'" in capsys.readouterr().err
