@@ -16,6 +16,9 @@ from datapath.firewall import iptables_accept, nat, nftables, overlay_firewall
 
 OWN_TABLES = (nat.TABLE, overlay_firewall.TABLE)
 FIREWALLD = ("inet", "firewalld")
+ZONE = "weave"
+"""The bridge's own zone in the manual. A policy that opens a shared zone would open its other interfaces too."""
+ACCEPTING_ZONES = (ZONE, "trusted")
 ZONE_TIMEOUT_S = 3
 
 
@@ -85,13 +88,14 @@ def _firewalld(bridge: str, *, has_edge: bool) -> Finding:
     if zone is None:
         text = f"firewalld did not report the zone of {bridge} within {ZONE_TIMEOUT_S} s"
         return Finding(
-            WARNING, "firewall", text, f"it should be 'trusted': firewall-cmd --get-zone-of-interface={bridge}"
+            WARNING, "firewall", text, f"it should be '{ZONE}': firewall-cmd --get-zone-of-interface={bridge}"
         )
     text = f"firewalld has {bridge} in zone {zone}" if zone else f"firewalld has no zone for {bridge}"
-    if zone == "trusted":
+    if zone in ACCEPTING_ZONES:
         return Finding(OK, "firewall", text)
     advice = (
-        f"firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload; "
+        f"firewall-cmd --permanent --new-zone={ZONE}; firewall-cmd --permanent --zone={ZONE} --set-target=ACCEPT && "
+        f"firewall-cmd --permanent --zone={ZONE} --change-interface={bridge} && firewall-cmd --reload; "
         "other programs cannot add rules to its chains"
     )
     return Finding(ERROR if has_edge and not zone else WARNING, "firewall", text, advice)

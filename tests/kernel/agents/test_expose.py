@@ -223,7 +223,7 @@ def test_accept_rules_are_added_when_a_drop_policy_or_reject_rule_appears(world:
 
 
 def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: World, tmp_path: Path) -> None:
-    """The configuration follows docs/how-to/expose.md."""
+    """The configuration follows docs/how-to/firewalls.md."""
     try:
         firewall = Firewalld(tmp_path, ("nsenter", f"--net={world.path('A')}"))
     except UnavailableError as error:
@@ -232,18 +232,21 @@ def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: Wor
     host, inside = world.lab.address("A", "out"), world.address("C.c1")
     with route_via(world, "A"), firewall.running():
         assert world.observed_source("A.a1", "out", server) == ""
-        firewall.command("--zone=trusted", "--add-interface=weave")
-        firewall.command(*(f"--add-port={port}" for port in ("6783/tcp", "6783/udp", "6784/udp")))
+        firewall.command("--permanent", "--new-zone=weave")
+        for setting in ("--set-target=ACCEPT", "--change-interface=weave"):
+            firewall.command("--permanent", "--zone=weave", setting)
+        firewall.command("--permanent", *(f"--add-port={port}" for port in ("6783/tcp", "6783/udp", "6784/udp")))
+        firewall.command("--reload")
         for container in ("A.a1", "C.c1"):
             assert world.observed_source(container, "out", server) == host
         # On a busy machine firewalld may not respond in time, and the doctor reports that instead.
         reports = (firewall.run_on_host(world, "A", "weave", "doctor", "--json") for _ in range(10))
         report = next(lab_text for lab_text in reports if "firewalld did not report" not in lab_text)
-        assert "firewalld has weave in zone trusted" in report
+        assert "firewalld has weave in zone weave" in report
+        assert "--new-zone" not in report
         assert world.observed_source("out", "C.c1", inside) == "", "only replies to outbound connections may enter"
-        firewall.command("--runtime-to-permanent")
         firewall.command("--permanent", "--new-policy=to-weave")
-        zones = ("--add-ingress-zone=ANY", "--add-egress-zone=trusted")
+        zones = ("--add-ingress-zone=ANY", "--add-egress-zone=weave")
         for args in (*((zone,) for zone in zones), ("--set-target=ACCEPT",)):
             firewall.command("--permanent", "--policy=to-weave", *args)
         firewall.command("--reload")
