@@ -209,6 +209,10 @@ class Attachments(Component):
         self._reconciler.dirty()
         self.settle()
 
+    def stay(self) -> None:
+        """Accept attachments again, because the reset was aborted. Interfaces that are being removed still go."""
+        self._on_all_detached = None
+
     def cancelled(self, event: RequestCancelled) -> None:
         """Roll back an attach request whose client has disconnected. A detach request continues without its client."""
         request = event.request

@@ -117,7 +117,8 @@ class Tracker(Component):
         self._pending = OrderedSet(self._containers)
         self._awaited: OrderedSet[str] | None = None
         """The listed containers without a description; None before the first list."""
-        self._has_left = False
+        self.is_withdrawn = False
+        """This host is being reset. Its containers are hidden, but still followed, because the reset may fail."""
         self._has_evicted = False
         self.changed: tuple[str, ...] = ()
         """The IDs of the containers that the last call of `facts_changed` found changed or removed."""
@@ -125,17 +126,17 @@ class Tracker(Component):
     @property
     def containers(self) -> Mapping[str, Container]:
         """The containers, by ID."""
-        return self._containers
+        return {} if self.is_withdrawn else self._containers
 
     @property
     def is_complete(self) -> bool:
         """Whether Docker has listed its containers, and described each of them."""
-        return self._awaited is not None and not self._awaited
+        return self.is_withdrawn or (self._awaited is not None and not self._awaited)
 
     @property
     def is_docker_down(self) -> bool:
         """Whether this host has containers, and Docker has not responded for `DOCKER_DOWN_MS`."""
-        return self._is_docker_down and bool(self._containers)
+        return self._is_docker_down and bool(self.containers)
 
     def network_owner(self, ident: str) -> Container | None:
         """Return the container whose network namespace another one shares; None if there is none."""
@@ -163,7 +164,7 @@ class Tracker(Component):
             return
         if self._awaited and description.state != UNKNOWN:
             self._awaited.discard(ident)
-        container = None if self._has_left else self._entry(ident)
+        container = self._entry(ident)
         if container is None:
             self._forget(ident)
             return
@@ -218,10 +219,10 @@ class Tracker(Component):
             if container.description is not None and container.description.project in projects:
                 self._pending.add(ident)
 
-    def clear(self) -> None:
-        """Forget everything before this host is reset."""
-        self._has_left = True
-        self.listed(ContainersListed(()))
+    def set_withdrawn(self, is_withdrawn: bool) -> None:
+        """Hide all containers for a reset, or show them again after it was aborted."""
+        self.is_withdrawn = is_withdrawn
+        self._pending.add_all(self._containers)
 
     def timer(self, name: str) -> None:
         """End the wait for Docker or descriptions, or for a container's exit or next crash, or its hold-down."""

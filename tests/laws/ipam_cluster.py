@@ -167,6 +167,9 @@ class Host:
     def vacate(self, then: Callable[[], None]) -> None:
         then()
 
+    def stay(self) -> None:
+        """These hosts have no containers to serve."""
+
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         if not self.cluster.can_reach(self.name, peer):
             return False

@@ -27,6 +27,11 @@ SUCCESSORS_MAX = 3
 """The number of peers that are tried. If none responds, this host is probably the one that is partitioned."""
 LAST_FACTS_MS = 1_000
 """Without a successor: time in which the last facts can reach a neighbour."""
+PARTLY_RESET = (
+    "The reset is incomplete: this host is still a member, but its container interfaces, exposed addresses and DNS "
+    "records are removed. To keep using it, restart or attach its containers, and repeat 'weave expose' and "
+    "'weave dns-add'."
+)
 
 
 class ContainerDetacher(Protocol):
@@ -34,6 +39,9 @@ class ContainerDetacher(Protocol):
 
     def vacate(self, then: Callable[[], None]) -> None:
         """Remove services, names and interfaces. Call `then` when the kernel has no interface left."""
+
+    def stay(self) -> None:
+        """Serve containers again after `vacate`, whose `then` is no longer called."""
 
 
 class Decommission:
@@ -128,10 +136,7 @@ class Decommission:
             self._end()
             return
         if self._is_vacating:
-            self._context.refuse(
-                self._request, "timed out removing the container interfaces: see 'weave status', then try again"
-            )
-            self._abort()
+            self._fail(self._request, "timed out removing the container interfaces: see 'weave status', then try again")
             return
         self._context.mark("leaving.heir-silent")
         if self._is_trying and self._successors:
@@ -140,12 +145,11 @@ class Decommission:
             return
         pending = [grant.owner for grant in self._space.pending_grants()]
         silent = self._labels.listed(dict.fromkeys((*self._tried, *sorted(pending))))
-        self._context.refuse(
+        self._fail(
             self._request,
             f"no peer has confirmed taking over this host's addresses (tried: {silent}): try again when 'weave status "
             "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host",
         )
-        self._abort()
 
     def _try_next_successor(self) -> None:
         """Grant one address to the next candidate, to find out whether it answers."""
@@ -164,9 +168,6 @@ class Decommission:
 
     def _hand_over_rest(self) -> None:
         """Grant all remaining addresses, and delete the facts that the next incarnation must not find."""
-        if not self._is_vacating:
-            # The reset was cancelled meanwhile.
-            return
         self._is_vacating, self._has_handed_over = False, True
         forget_containers(self._context)
         self._bootstrap.leave()
@@ -190,7 +191,17 @@ class Decommission:
         known = {**self._space.owners(), **dict.fromkeys(membership.other_members())}
         return [peer for peer in sorted(known) if peer not in absent and not membership.is_on_other_ring(peer)]
 
+    @property
+    def _has_vacated(self) -> bool:
+        return self._is_vacating or self._has_handed_over
+
+    def _fail(self, request: RequestId, why: str) -> None:
+        self._context.refuse(request, f"{why}\n{PARTLY_RESET}" if self._has_vacated else why)
+        self._abort()
+
     def _abort(self) -> None:
+        if self._has_vacated:
+            self._host.stay()
         self._end()
         self.is_in_progress = False
         self._bootstrap.stay()
