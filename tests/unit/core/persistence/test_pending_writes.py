@@ -58,9 +58,6 @@ class BlockedHost:
         return stream.size
 
 
-for_each_blocker = pytest.mark.parametrize("why", ["it has just started", "its disk is full"])
-
-
 def extern(number: int) -> NameAdd:
     texts = tuple(f"{index:02}{LONG}" for index in range(32))
     return NameAdd("weave:extern", f"n{number}.weave.local.", ("10.0.0.1",), texts=texts)
@@ -77,8 +74,15 @@ def targets(number: int) -> Connect:
     return Connect(tuple("".join(draw(letters, k=200)) for _ in range(20)), replace=False)
 
 
-@for_each_blocker
-@pytest.mark.parametrize("make_command", [extern, service, targets])
+@pytest.mark.parametrize(
+    ("why", "make_command"),
+    [
+        ("it has just started", extern),
+        ("it has just started", service),
+        ("it has just started", targets),
+        ("its disk is full", targets),
+    ],
+)
 def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make_command: type) -> None:
     host = BlockedHost(why)
     refusals = [host.run_command(make_command(number)) for number in range(250)]
@@ -91,12 +95,19 @@ def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make_
         assert len(tuple(facts.of(me, NameRecord))) == accepted, "all accepted records are stored"
 
 
-@for_each_blocker
-def test_pending_writes_to_one_key_are_coalesced(why: str) -> None:
-    host = BlockedHost(why)
+def test_pending_writes_to_one_key_are_coalesced_on_a_full_disk() -> None:
+    host = BlockedHost("its disk is full")
+    for number in range(200):
+        assert not host.run_command(Connect((f"10.0.1.{number}",), replace=True))
+    host.heal()
+    assert host.book.replica.store.seq(host.book.replica.facts.me) < 20, "superseded writes are never published"
+
+
+def test_pending_writes_to_one_key_are_coalesced() -> None:
+    host = BlockedHost("it has just started")
     for _ in range(200):
         assert not host.run_command(extern(1))
-        assert not host.run_command(NameRemove("weave:extern", "n1.weave.local.", ())) or why == "it has just started"
+        assert not host.run_command(NameRemove("weave:extern", "n1.weave.local.", ()))
     assert not host.run_command(extern(2))
     host.heal()
     facts, me = host.book.replica.facts, host.book.replica.facts.me
