@@ -53,7 +53,8 @@ def _apply(args: list[str]) -> str:
     if not parsed:
         raise Failure(f"there is no policy in {', '.join(paths)}")
     form = [("document", json.dumps(document, separators=(",", ":"))) for document in parsed]
-    request_or_fail("POST", "/policies", [*form, ("author", _author())])
+    unchanged = request_or_fail("POST", "/policies?verbose=true", [*form, ("author", _author())])
+    print(unchanged, end="", file=sys.stderr)
     _warn_about_bypasses()
     return _wait_for_enforcement() if sys.stdout is not None and sys.stdout.isatty() else ""
 

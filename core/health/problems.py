@@ -130,6 +130,8 @@ class Problem(StrEnum):
 
     # Warnings about other hosts and applications.
     PEER_UNREACHABLE = "peer-unreachable"
+    WRITE_CONFLICT = "write-conflict"
+    """A policy, a namespace or a service was changed differently on hosts that had not heard from each other."""
     RECORDS_LOST = "records-lost"
     """A host that was restored from a backup has lost records that no other host can publish for it."""
     CONTAINER_UNHEALTHY = "container-unhealthy"

@@ -7,11 +7,13 @@ stream that has a kind which it does not know.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 
 from core.context import Context
+from core.facts.definitions import change_for, published
 from core.facts.keys import RING_PREFIX, SEED_PREFIX, node_key, read_access_key, read_retired_key, ring_prefix
+from core.facts.record_register import KUBERNETES, Definition, RecordRegister
 from core.facts.removed_peers import is_obsolete, position
 from core.facts.types import (
     KINDS,
@@ -26,9 +28,9 @@ from core.facts.types import (
 )
 from core.ipam.ring.ring import Ring, rank_of
 from core.membership.lock.access_list import copies_of
-from core.policy.registry import KUBERNETES
 from core.types import Address, PeerName
 from crdt.fact import Change, Fact
+from crdt.register_storage import rescued, successors
 from crdt.store import Store
 
 Inherit = Callable[[Context, PeerName], Iterator[Change | None]]
@@ -80,47 +82,44 @@ def _access_list(context: Context, peer: PeerName) -> Iterator[Change]:
     yield from copies_of(context, entries, (record for _, record in context.facts.of(peer, AdmissionRecord)))
 
 
-def _services(context: Context, peer: PeerName) -> Iterator[Change]:
+def _services(context: Context, peer: PeerName) -> Iterator[Change | None]:
     facts = context.facts
-    for key, record in facts.of(peer, ServiceRecord):
-        rivals = {
-            writer: other.revision for writer in facts.peers() if (other := facts.get(writer, key, ServiceRecord))
-        }
-        if (revision := _revision_of_copy(context, peer, rivals)) is not None:
-            yield put(key, replace(record, revision=revision))
+    for key, _ in facts.of(peer, ServiceRecord):
+        yield from _copy(context, peer, key, published(facts, key, facts.peers()))
 
 
 def _policies(context: Context, peer: PeerName) -> Iterator[Change | None]:
-    """Yield the newest revisions. Each cluster has its own, and a stream has room for only one under a key."""
-    for key, _ in context.facts.of(peer, PolicyRecord):
-        records = {writer: record for writer in context.facts.peers() if (record := _policy(context, writer, key))}
-        record = records[peer]
-        rivals = {writer: other.revision for writer, other in records.items() if other.cluster in ("", record.cluster)}
-        if (revision := _revision_of_copy(context, peer, rivals)) is not None:
-            is_free = context.me in rivals or context.me not in records
-            yield put(key, replace(record, revision=revision)) if is_free else None
+    """Each cluster has its own policy under a key, and a stream has room for only one."""
+    facts = context.facts
+    for key, departed in facts.of(peer, PolicyRecord):
+        clusters = ("", _with_cluster(context, peer, departed).cluster)
+        records = {
+            holder: _with_cluster(context, holder, record)
+            for holder, record in published(facts, key, facts.peers()).items()
+            if isinstance(record, PolicyRecord)
+        }
+        rivals = {holder: record for holder, record in records.items() if record.cluster in clusters}
+        is_free = context.me in rivals or context.me not in records
+        for change in _copy(context, peer, key, rivals):
+            yield change if is_free else None
 
 
-def _policy(context: Context, writer: PeerName, key: str) -> PolicyRecord | None:
+def _with_cluster(context: Context, writer: PeerName, record: PolicyRecord) -> PolicyRecord:
     """Return a policy with its cluster, which version 0.2.0 does not write."""
-    record = context.facts.get(writer, key, PolicyRecord)
     node = context.facts.get(writer, node_key(), NodeRecord)
-    if record is None or record.cluster or record.author != KUBERNETES or node is None:
+    if record.cluster or record.author != KUBERNETES or node is None:
         return record
     return replace(record, cluster=node.cluster)
 
 
-def _revision_of_copy(context: Context, peer: PeerName, revisions: dict[PeerName, int]) -> int | None:
-    """Return the revision with which this host's copy wins as the peer's record did; None if that has lost.
-
-    The highest revision wins, then the highest writer. The revision is raised only to win a tie, because a higher one
-    could override a change on the other side of a partition.
-    """
-    ranks = sorted((revision, writer) for writer, revision in revisions.items())
-    revision, winner = ranks.pop()
-    if winner != peer:
-        return None
-    return revision + any(rank > (revision, context.me) for rank in ranks)
+def _copy(
+    context: Context, peer: PeerName, key: str, records: Mapping[PeerName, Definition]
+) -> Iterator[Change | None]:
+    """Yield the copy of a record that nothing has replaced; None if this host holds the other side of its conflict."""
+    register = RecordRegister(records)
+    if peer in records and not successors(register, peer):
+        copy = rescued(register, context.me, peer)
+        yield None if copy is None else change_for(key, register, copy)
 
 
 INHERITED: tuple[Inherit, ...] = (_access_list, _removals, _services, _policies)

@@ -5,35 +5,47 @@ Such a host normally recovers its newer facts from its peers (`core.membership.i
 - It adopts the stale copy of the first peer to connect, so that the other peers drop their newer one.
 
 A host that discards a copy therefore compares it with the streams that remain. It publishes each lost policy, namespace
-and service as its own fact, and likewise their removals. The revision stays the same, so any later change still wins.
+and service as its own fact, and likewise their removals. A copy keeps its ID, so any later change still replaces it.
 Kubernetes nodes copy their policies from the API server again. DNS records belong to their host, and are only reported.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from core.context import Context
 from core.defaults import COPIED_RECORDS, EXTERN
 from core.dns.records import EXPORTED, IMPORTED
 from core.facts.causes import Cause
-from core.facts.keys import POLICY_PREFIX, SERVICE_PREFIX
+from core.facts.definitions import change_for, is_valid, published, title_of
+from core.facts.record_register import REMOVED_MAX, Definition, RecordRegister, is_from_kubernetes, value_of
 from core.facts.types import Body, NameRecord, PolicyRecord, PortRecord, ServiceRecord, TextRecord, parse
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
 from core.log_level import LogLevel
-from core.policy.registry import KUBERNETES, REMOVED_MAX, REVISION_MAX
-from core.types import Address, PeerName, address_text
-from crdt.fact import Change, Fact
+from core.types import Address, PeerName, address_text, utc_text
+from crdt.fact import Fact
+from crdt.register_storage import is_preserved, rescued
 from crdt.stream import Stream
 
 REPORTED_MS = 86_400_000
 """How long a loss is reported, unless the record is added again. It may no longer be wanted."""
 REPORTED_MAX = 100
 
-Definition = PolicyRecord | ServiceRecord
 KINDS: tuple[type[Body], ...] = (NameRecord, PortRecord, TextRecord, PolicyRecord, ServiceRecord)
+
+
+@dataclass(frozen=True, slots=True)
+class _Loss:
+    """A record that is reported as lost."""
+
+    description: str
+    peer: PeerName
+    """The host that was restored."""
+    until_ms: int
+    """When the report ends, on the monotonic clock."""
 
 
 class LostRecords:
@@ -41,8 +53,8 @@ class LostRecords:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._lost: dict[str, tuple[PeerName, int]] = {}
-        """By description: the writer, and until when it is reported, on the monotonic clock."""
+        self._lost: dict[tuple[str, str], _Loss] = {}
+        """By `_identity`."""
         self._seen: tuple[int, ...] = ()
 
     def discarded(self, old: Stream) -> None:
@@ -61,29 +73,29 @@ class LostRecords:
             if fact.body is None or (successor is not None and _follows(successor, fact)):
                 continue
             if (definition := _definition(fact)) is not None:
-                if may_republish and not self._is_superseded(peer, fact.key, definition):
-                    self._republish(peer, fact, definition)
+                if may_republish:
+                    self._republish(peer, fact.key, definition, is_restored=is_restored)
             elif is_restored and successor is None:
-                self._report(peer, _description(fact.key, parse(fact.kind, fact.body)))
+                self._report(peer, fact.key, parse(fact.kind, fact.body))
 
     def facts_changed(self) -> None:
         """Stop reporting the records that are back, or were lost long ago. O(1) without any."""
         facts, now_ms = self._context.facts, self._context.at.mono_ms
         if not self._lost:
             return
-        self._lost = {text: entry for text, entry in self._lost.items() if now_ms < entry[1]}
+        self._lost = {identity: loss for identity, loss in self._lost.items() if now_ms < loss.until_ms}
         if self._seen != (version := facts.version(*KINDS)):
             self._seen = version
             for kind in KINDS:
                 for _, key, body in facts.all(kind):
-                    self._lost.pop(_description(key, body), None)
+                    self._lost.pop(_identity(key, body), None)
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield a warning for each host that has lost records."""
-        for peer in dict.fromkeys(peer for peer, _ in self._lost.values()):
+        for peer in dict.fromkeys(loss.peer for loss in self._lost.values()):
             name = PeerLabels(self._context).of(peer)
-            listed = ", ".join(text for text, (writer, _) in self._lost.items() if writer == peer)
-            message = f"{name} was restored from a backup or reinstalled, and no longer has {listed}"
+            listed = ", ".join(loss.description for loss in self._lost.values() if loss.peer == peer)
+            message = f"{name} was restored from a backup or reinstalled, so the network no longer has {listed}"
             advice = f"add those that you still need again on {name}; this warning ends after a day"
             yield warning(Problem.RECORDS_LOST, "agent", message, advice, subject=name)
 
@@ -93,29 +105,37 @@ class LostRecords:
         policies = sum(not record.document for _, _, record in facts.all(PolicyRecord))
         return max(policies, sum(not record.kind for _, _, record in facts.all(ServiceRecord)))
 
-    def _is_superseded(self, peer: PeerName, key: str, lost: Definition) -> bool:
-        """Return whether any host has the same revision, or one that wins over it."""
-        facts = self._context.facts
-        for writer in facts.peers():
-            other = facts.get(writer, key, PolicyRecord) or facts.get(writer, key, ServiceRecord)
-            if other is None or _is_from_kubernetes(other):
-                continue
-            if other == lost or (other.revision, writer) >= (lost.revision, peer):
-                return True
-        return False
-
-    def _republish(self, peer: PeerName, fact: Fact, definition: Definition) -> None:
-        context, change = self._context, Change(fact.key, fact.kind, fact.body)
-        text = _description(fact.key, definition)
-        if context.excess((change,)) or _is_from_kubernetes(context.facts.get(context.me, fact.key, PolicyRecord)):
-            self._report(peer, text)
+    def _republish(self, peer: PeerName, key: str, lost: Definition, *, is_restored: bool) -> None:
+        """Publish a copy of a definition, unless the remaining records make up for it."""
+        context = self._context
+        records = published(context.facts, key, context.facts.peers())
+        # This name ranks like the peer's, which may have another record now.
+        holder = PeerName(f"{peer} before")
+        of_users = {other: record for other, record in records.items() if not is_from_kubernetes(record)}
+        register = RecordRegister({**of_users, holder: lost})
+        if is_preserved(register, holder):
+            return
+        copy = rescued(register, context.me, holder)
+        if copy is None and not is_restored:
+            # The peer has dropped it for a replacement that is yet to arrive.
+            return
+        if copy is None and holder == register.heads[0]:
+            # A stream has room for one side of a conflict, and the one that is in force must stay so.
+            copy = register.winner
+            self._report(peer, key, records[context.me])
+        change = None if copy is None else change_for(key, register, copy)
+        if change is None or context.excess((change,)) or is_from_kubernetes(records.get(context.me)):
+            self._report(peer, key, lost)
             return
         context.write(change)
+        text = _description(key, lost)
         context.log(LogLevel.WARNING, f"{PeerLabels(context).of(peer)} no longer has {text}; this host republishes it")
 
-    def _report(self, peer: PeerName, text: str) -> None:
+    def _report(self, peer: PeerName, key: str, body: Body | None) -> None:
+        context, text = self._context, _description(key, body)
         if text and len(self._lost) < REPORTED_MAX:
-            self._lost[text], self._seen = (peer, self._context.at.mono_ms + REPORTED_MS), ()
+            self._lost[_identity(key, body)], self._seen = _Loss(text, peer, context.at.mono_ms + REPORTED_MS), ()
+            context.log(LogLevel.WARNING, f"{text} was lost when {PeerLabels(context).of(peer)} lost its state")
 
 
 def _has_diverged(old: Stream, new: Stream) -> bool:
@@ -126,37 +146,40 @@ def _has_diverged(old: Stream, new: Stream) -> bool:
 
 
 def _follows(new: Fact, old: Fact) -> bool:
-    """Return whether a writer's fact makes up for one that it had under the same key.
-
-    A change that a restored host has accepted since may have a lower revision. Both times are from that host's clock.
-    """
+    """Return whether a writer's fact makes up for one that it had under the same key."""
     if new.body == old.body:
         return True
     now, then = _definition(new), _definition(old)
-    return now is not None and then is not None and (now.revision >= then.revision or now.at_ms > then.at_ms)
+    if now is None or then is None:
+        return False
+    if now.seen or then.seen:
+        return is_preserved(RecordRegister({PeerName("now"): now, PeerName("then"): then}), "then")
+    # Without histories, a change since the restore may have a lower revision. Both times are from one host's clock.
+    return now.revision >= then.revision or now.at_ms > then.at_ms
 
 
 def _definition(fact: Fact) -> Definition | None:
-    """Parse a user's policy, namespace or service. Under another key, a copy could overwrite any of our own facts."""
+    """Parse a user's policy, namespace or service."""
     body = None if fact.body is None else parse(fact.kind, fact.body)
-    if not isinstance(body, Definition) or _is_from_kubernetes(body) or body.revision >= REVISION_MAX:
-        return None
-    return body if fact.key.startswith(POLICY_PREFIX if isinstance(body, PolicyRecord) else SERVICE_PREFIX) else None
+    return body if isinstance(body, Definition) and _is_users(fact.key, body) else None
 
 
-def _is_from_kubernetes(record: Definition | None) -> bool:
-    return isinstance(record, PolicyRecord) and (record.author == KUBERNETES or bool(record.cluster))
+def _is_users(key: str, record: Definition) -> bool:
+    return is_valid(key, record) and not is_from_kubernetes(record)
+
+
+def _identity(key: str, body: Body | None) -> tuple[str, str]:
+    """Return what stays the same when a user adds a record again, on any host."""
+    return (key, value_of(body)) if isinstance(body, Definition) else ("", _description(key, body))
 
 
 def _description(key: str, body: Body | None) -> str:
     """Describe a record that a user has added; empty for any other."""
     match body:
-        case PolicyRecord() if key.startswith(POLICY_PREFIX) and not _is_from_kubernetes(body):
-            kind = "namespace" if key.endswith("/") else "policy"
-            what = f"revision {body.revision}" if body.document else "the removal"
-            return f"{what} of the {kind} {key.removeprefix(POLICY_PREFIX).strip('/')}"
-        case ServiceRecord():
-            return f"{f'revision {body.revision}' if body.kind else 'the removal'} of the service {body.name}"
+        case PolicyRecord() | ServiceRecord() if _is_users(key, body):
+            return (
+                f"the {'version' if value_of(body) else 'removal'} of {title_of(key)} from {utc_text(body.at_ms)} UTC"
+            )
         case NameRecord() if body.container == EXTERN:
             return f"the DNS record {body.name} {address_text(Address(body.address))}"
         case NameRecord() if body.why.cause is Cause.DNS_ADD and body.container != COPIED_RECORDS:

@@ -1,7 +1,7 @@
 """Tracks the network policies and namespace labels in force on this host, and replicates changes to other hosts.
 
-Policies and labels come from `weave policy apply` on any host, or from the Kubernetes API server. Each change is
-replicated with a revision number, and the highest revision wins. On a Kubernetes node, the API server takes precedence
+Policies and labels come from `weave policy apply` on any host, or from the Kubernetes API server. The hosts' records
+of each name form a register (`core.facts.record_register`). On a Kubernetes node, the API server takes precedence
 over the replicated records. One node also replicates the API server's policies, for hosts outside the cluster and for
 nodes that restart while the API server is down.
 """
@@ -12,9 +12,13 @@ import json
 from dataclasses import dataclass, replace
 from typing import Any
 
-from core.context import RESERVE, Context
+from core.context import Context
 from core.events import PoliciesListed, PolicyRemove, PolicySet
+from core.facts.definitions import title_of
 from core.facts.keys import node_key, policy_key
+from core.facts.policy_copies import TOO_LARGE, fits, is_placeholder, packed, unpacked
+from core.facts.priorities import Priority
+from core.facts.record_register import KUBERNETES, REMOVED_MAX, REVISION_MAX, RecordRegister
 from core.facts.types import NodeRecord, PolicyRecord, gone, put
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
@@ -28,19 +32,13 @@ from core.policy.parse_network_policy import (
     label_name,
     policy_of,
 )
-from core.policy.policy_copies import TOO_LARGE, fits, is_placeholder, packed, unpacked
 from core.policy.strict_reader import ITEMS_MAX, PolicyError, shown, text
 from core.types import PeerName, RequestId
-from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, size_of
+from crdt.fact import size_of
+from crdt.register_storage import is_preserved, is_spare
 
 NAMESPACE = "Namespace"
-KUBERNETES = "kubernetes"
-"""The author of copies from the API server."""
 POLICIES_MAX = 4096
-REMOVED_MAX = 1024
-"""The limit of tombstones per host. While a tombstone exists, a returning host cannot resurrect the policy."""
-REVISION_MAX = 1 << 62
-"""Higher revisions are invalid, and are ignored."""
 
 
 PolicyId = tuple[str, str]
@@ -60,7 +58,7 @@ class Known:
 class PolicyRegistry:
     """Policies and namespaces by key.
 
-    Both follow the same rules. A removal is a revision with an empty document (a tombstone).
+    Both follow the same rules. A removal is a record with an empty document (a tombstone).
 
     On a Kubernetes node, once the API server has listed its policies:
     - A policy from the API server wins over any fact with the same name, whatever the fact's revision.
@@ -134,7 +132,7 @@ class PolicyRegistry:
         return "" if node is None else node.cluster
 
     def _forget(self, peer: PeerName, key: str) -> None:
-        """Drop a revision whose fact has disappeared, unless it is the effective one.
+        """Drop a record whose fact has disappeared, unless it is the effective one.
 
         Policies are removed by tombstones. If a fact simply disappears, its writer has lost its journal and will
         publish it again, or another host has copied or replaced it (`core.membership.lost_records`,
@@ -152,17 +150,23 @@ class PolicyRegistry:
             del self._records[key]
 
     def _drop_republished(self, key: str) -> None:
-        """Drop a revision without a fact once another host has published it, so that all hosts break ties alike."""
+        """Drop a record without a fact once another host has published or outranked it, so that all hosts agree."""
         records = self._records.get(key, {})
-        for peer in [peer for peer in records if self._context.facts.get(peer, key, PolicyRecord) is None]:
-            if any(record == records[peer] for writer, record in records.items() if writer != peer):
+        for peer in self._unpublished(key):
+            register = self._register(key, records[peer].cluster)
+            if is_preserved(register, peer) or peer != max(register.records, key=register.rank):
                 del records[peer]
 
+    def _unpublished(self, key: str) -> list[PeerName]:
+        """Return the peers whose record is kept although its fact has disappeared."""
+        return [peer for peer in self._records.get(key, ()) if not self._context.facts.get(peer, key, PolicyRecord)]
+
     def newest(self, key: str, cluster: str) -> PolicyRecord | None:
-        """Return the highest revision in a cluster that is known as a fact, which may be a removal; without a cluster,
-        the highest of all."""
-        records = self._records_in(key, cluster)
-        return None if not records else max(records, key=lambda item: (item[1].revision, item[0]))[1]
+        """Return the record that wins in a cluster, which may be a removal; without a cluster, the winner of all."""
+        return self._register(key, cluster).in_force
+
+    def _register(self, key: str, cluster: str = "") -> RecordRegister[PolicyRecord]:
+        return RecordRegister(dict(self._records_in(key, cluster)))
 
     def cluster_policy_copies(self) -> tuple[str, ...]:
         """Return the keys of the ClusterNetworkPolicies that nodes have copied from our API server. O(policies)."""
@@ -217,7 +221,7 @@ class PolicyRegistry:
     # Commands, and updates from the API server.
 
     def perform(self, request: RequestId, command: PolicySet | PolicyRemove) -> None:
-        """Execute a command and respond once it is durable, or reject it."""
+        """Execute a command and respond once it is durable, with a line for each unchanged policy, or reject it."""
         self._refresh()
         try:
             if self._listed is not None:
@@ -228,13 +232,17 @@ class PolicyRegistry:
                 changes = self._set(command)
             else:
                 changes = {self._key_of(name): "" for name in command.names}
+            records = self._successors(changes, command.author)
+            if isinstance(command, PolicySet):
+                self._check_room(records)
         except PolicyError as error:
             self._context.refuse(request, str(error))
             return
-        for key, document in changes.items():
-            self._write(key, document, command.author)
+        for key, record in records.items():
+            self._context.write(put(key, record))
         self._forget_old()
-        self._context.answer(request)
+        unchanged = (key for key in changes if key not in records)
+        self._context.answer(request, "".join(f"{title_of(key)} is unchanged\n" for key in unchanged))
 
     def listed(self, event: PoliciesListed) -> None:
         """Process a list or update from the API server.
@@ -297,7 +305,7 @@ class PolicyRegistry:
                     "several policies"
                 )
                 self._context.log(LogLevel.WARNING, f"policy {name} {why}")
-            self._write(key, document, KUBERNETES, self._cluster)
+            self._copy(key, document)
         self._forget_old()
 
     def _is_copied(self, key: str) -> bool:
@@ -320,27 +328,26 @@ class PolicyRegistry:
             changes[key] = canonical
         if len({**self._clusters_of, **changes}) > POLICIES_MAX:
             raise PolicyError(f"too many policies (limit {POLICIES_MAX}); remove some")
-        self._check_room(changes, command.author)
         return changes
 
-    def _check_room(self, documents: dict[str, str], author: str) -> None:
+    def _check_room(self, records: dict[str, PolicyRecord]) -> None:
         """Raise PolicyError if our stream cannot hold these policies in place of those that it has."""
         context, growth = self._context, 0
-        for key, document in documents.items():
+        for key, record in records.items():
             old = context.facts.get(context.me, key, PolicyRecord)
-            growth += size_of(put(key, packed(PolicyRecord(1, document, author[:64], context.at.wall_ms))))
+            growth += size_of(put(key, record))
             growth -= 0 if old is None else size_of(put(key, old))
-        left = max(0, context.size_left - STREAM_SIZE_MAX // RESERVE)
-        if growth > left or len(documents) > context.count_left - STREAM_FACTS_MAX // RESERVE:
+        left = context.room_for(Priority.REQUEST)
+        if growth > left or len(records) > context.count_left - Priority.REQUEST.reserved_count:
             raise PolicyError(
-                f"this host has no room for {len(documents)} policies of {growth} bytes ({left} bytes are left); "
+                f"this host has no room for {len(records)} policies of {growth} bytes ({left} bytes are left); "
                 "remove some, or apply some of them on another host"
             )
 
     def _key_of(self, name: str) -> str:
         space, slash, rest = name.partition("/")
         keys = [policy_key(space, rest)] if slash else [policy_key("", name), policy_key(DEFAULT_NAMESPACE, name)]
-        matches = [key for key in keys if key in self._clusters_of]
+        matches = [key for key in keys if key in self._clusters_of or self._register(key).losers]
         if len(matches) != 1:
             why = (
                 "both a ClusterNetworkPolicy and a NetworkPolicy in the default namespace"
@@ -350,15 +357,34 @@ class PolicyRegistry:
             raise PolicyError(f"{shown(name)} is {why}; see 'weave policy ls'")
         return matches[0]
 
-    def _write(self, key: str, document: str, author: str, cluster: str = "") -> None:
-        before = self.newest(key, cluster)
-        if before is not None and before.document == document:
-            return
-        revision, at_ms = (before.revision if before else 0) + 1, self._context.at.wall_ms
-        self._context.write(put(key, packed(PolicyRecord(revision, document, author[:64], at_ms, cluster))))
+    def _successors(self, documents: dict[str, str], author: str) -> dict[str, PolicyRecord]:
+        """Return the records that a user's command writes. Raises: PolicyError.
+
+        What is already in force without a conflict is not written, or each run of Ansible would copy every policy into
+        every host's stream.
+        """
+        context, records = self._context, {}
+        # That name marks the copies from an API server.
+        author = f"user {author}" if author == KUBERNETES else author[:64]
+        for key, document in documents.items():
+            register = self._register(key)
+            is_settled = register.heads and not register.losers and not self._unpublished(key)
+            if is_settled and register.winner.value == document:
+                continue
+            record = register.successor(PolicyRecord(0, document, author, context.at.wall_ms), context.me)
+            if record.revision >= REVISION_MAX:
+                raise PolicyError(f"a host has given {title_of(key)} the last possible revision; use another name")
+            records[key] = packed(record)
+        return records
+
+    def _copy(self, key: str, document: str) -> None:
+        """Publish the API server's version of a policy, above all others."""
+        revision = max((record.revision for _, record in self._records_in(key, self._cluster)), default=0) + 1
+        record = PolicyRecord(revision, document, KUBERNETES, self._context.at.wall_ms, self._cluster)
+        self._context.write(put(key, packed(record)))
 
     def _forget_old(self) -> None:
-        """Delete our revisions that others have replaced, and the oldest of too many removals."""
+        """Delete our records that others have replaced, and the oldest of too many removals."""
         self._refresh()
         own = {key: by_peer[self._context.me] for key, by_peer in self._records.items() if self._context.me in by_peer}
         # Without the removal, a revision that another host still has would count again.
@@ -367,13 +393,15 @@ class PolicyRegistry:
             for key, record in own.items()
             if not record.document and len(self._records_in(key, record.cluster)) == 1
         )
-        old = [key for key, record in own.items() if record not in self._newest_of_each(key)]
+        old = filter(self._is_spare, own)
         for key in dict.fromkeys((*old, *(key for _, key in removals[:-REMOVED_MAX]))):
             self._context.write(gone(key, PolicyRecord))
 
-    def _newest_of_each(self, key: str) -> list[PolicyRecord | None]:
-        """Return the highest revision in every cluster, and of all."""
-        return [self.newest(key, record.cluster) for record in self._records[key].values()]
+    def _is_spare(self, key: str) -> bool:
+        """Return whether other hosts publish a replacement for our record, in every cluster in which it applies."""
+        clusters = dict.fromkeys(record.cluster for record in self._records[key].values())
+        is_replaced = all(is_spare(self._register(key, cluster), self._context.me) for cluster in clusters)
+        return is_replaced and not self._unpublished(key)
 
 
 def _known(key: str, record: PolicyRecord) -> Known | None:

@@ -19,6 +19,7 @@ from core.membership.lock.status import MembershipStatus
 from core.mesh.status import MeshStatus
 from core.mesh.transports.path_changes import PathCounts
 from core.policy.status import PolicyStatus
+from core.registers.conflicts import Conflict
 from core.services.status import ServiceStatus
 from core.types import PeerName
 
@@ -57,6 +58,8 @@ class Status:
     `core.persistence.saved_container_settings`."""
     policy: PolicyStatus | None = None
     """Network policy; None if there is none."""
+    conflicts: tuple[Conflict, ...] = ()
+    """The policies, namespaces and services with different, concurrent writes."""
     workloads: Mapping[str, str] = field(default_factory=dict)
     """The `namespace/name` of all Kubernetes pods, by container ID."""
     membership: MembershipStatus | None = None

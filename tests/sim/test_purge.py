@@ -247,10 +247,10 @@ def test_a_purged_hosts_policy_stays_in_force_until_its_successor_from_a_third_h
     late._context.learn(heir.store.delta_for(heir.facts.me, 0))
     network.wait(15_000)
     assert holders(network, D) == []
-    assert [known.record.revision for known in late.policy.registry.known.values()] == [1]
+    assert [known.record.writer for known in late.policy.registry.known.values()] == [peer_name(D)]
     network.perform(Heal())
     network.wait(40_000)
-    assert [known.record.revision for known in late.policy.registry.known.values()] == [2]
+    assert [known.record.writer for known in late.policy.registry.known.values()] == [peer_name(B)]
 
 
 def test_firewall_no_longer_lists_the_address_of_a_purged_host() -> None:

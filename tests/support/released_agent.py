@@ -90,7 +90,7 @@ class ReleasedAgent:
 
     def __init__(self, release: Release, replica: Any, recovered: Recovered) -> None:
         self._release, self._replica = release, replica
-        self.mesh, self.marks = replica.mesh, replica.marks
+        self.mesh, self.marks, self.describe = replica.mesh, replica.marks, replica.describe
         self.store, self.facts = Store(release.pool_of_today), FactIndex(recovered.origin)
         self._absorb(recovered.streams)
 

@@ -68,7 +68,8 @@ class PolicyRoutes(AgentPart):
             why = f"the request exceeds the limit of {POLICIES_MAX} policies or {STREAM_SIZE_MAX} bytes; apply fewer"
             return web.Response(status=413, text=f"{why}\n")
         command = PolicySet(tuple(form.get("document", ())), form.get("author", [""])[0])
-        return await self._commands.carry_out(command, empty=True)
+        # Success is 204, unless the client asks for a line about each unchanged policy.
+        return await self._commands.carry_out(command, empty=request.query.get("verbose") != "true")
 
     async def _remove(self, request: web.Request) -> web.Response:
         form = await parameters(request, size_max=LIST_SIZE_MAX)

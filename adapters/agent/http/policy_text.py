@@ -8,6 +8,7 @@ from typing import Any
 
 from adapters.agent.http.sanitize import lines_of
 from adapters.shared.container_ids import with_short_ids
+from core.facts.definitions import title_of
 from core.policy.status import OnePolicy, PolicyStatus
 from core.types import utc_text
 from core.views.status import Status
@@ -40,7 +41,8 @@ def policies_text(status: Status) -> str:
         lines.append(
             f"! this host is stricter than the policies because the kernel rejected an update: {policy_status.problem}"
         )
-    return lines_of(lines) if policy_status.policies or policy_status.problem else ""
+    conflicts = list(_conflict_lines(status))
+    return lines_of([*lines, *conflicts]) if policy_status.policies or policy_status.problem or conflicts else ""
 
 
 def policies_json(status: Status) -> str:
@@ -63,6 +65,17 @@ def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
             "AtMS": policy.at_ms,
             "Document": json.loads(policy.document),
         }
+
+
+def _conflict_lines(status: Status) -> Iterator[str]:
+    """Yield the versions of each conflict, as documents that `weave policy apply` accepts."""
+    for conflict in status.conflicts:
+        if not conflict.is_policy:
+            continue
+        yield f"! {title_of(conflict.key)} was changed concurrently; apply the version that you want, or remove it"
+        for version in (conflict.winner, *conflict.losers):
+            state = "in force" if version is conflict.winner else "not in force"
+            yield f"!   {version} is {state}" + (f": {version.source}" if version.source else "")
 
 
 def _row(policy: OnePolicy, status: PolicyStatus) -> tuple[str, ...]:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.facts.keys import service_key
+from core.facts.record_register import RecordRegister
 from core.facts.types import EndpointRecord, JoinedRecord, ServiceRecord
+from core.services.command_text import command_of
 from core.services.projects import project_of
 from core.services.registry import REMOVED, is_valid_service
-from core.types import Address, address_text
+from core.types import Address, PeerName, address_text
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited
 
 EARLIER_MAX = 20
@@ -22,32 +24,40 @@ def services(evidence: Evidence) -> tuple[str, ...]:
 
 def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain a service, even if it was removed."""
-    revisions = [fact for fact in evidence.live(ServiceRecord) if _is_valid(fact) and fact.body.name == name]
-    revisions.sort(key=lambda fact: (fact.body.revision, fact.peer))
-    newest = revisions[-1]
+    facts = {fact.peer: fact for fact in evidence.live(ServiceRecord) if _is_valid(fact) and fact.body.name == name}
+    register = RecordRegister({peer: fact.body for peer, fact in facts.items()})
+    newest = facts[PeerName(register.heads[0])]
+    losers = [facts[PeerName(holder)] for holder in register.losers]
+    others = (*_concurrent(evidence, losers), *_earlier(evidence, [newest, *losers], list(facts.values())))
     record = newest.body
     received = evidence.heard(newest, record.at_ms)
     if record.kind == REMOVED:
-        last_change = Step(f"{evidence.of(newest.peer)} removed it{received}", record.at_ms, newest.cited, is_main=True)
-        return f"service {name} was removed", (last_change, *_earlier(evidence, newest, revisions))
+        last_change = Step(
+            f"{_writer(evidence, newest)} removed it{received}", record.at_ms, newest.cited, is_main=True
+        )
+        return f"service {name} was removed", (last_change, *others)
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
     answering = f"healthy endpoints: {sum(evidence.has_route(fact.peer) for fact in endpoints)}"
     subject = f"service {name} on the network {record.network}" if record.network else f"service {name}"
     headline = f"{subject}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
-    text = f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}"
+    text = f"{_writer(evidence, newest)} defined it (service {record.kind}){received}"
     last_change = Step(text, record.at_ms, newest.cited, is_main=True)
     return headline, (
         last_change,
         *_projects(record),
         *_joined(evidence, record),
         *(_endpoint_step(evidence, fact) for fact in endpoints),
-        *_earlier(evidence, newest, revisions),
+        *others,
     )
 
 
 def _is_valid(fact: ParsedFact[ServiceRecord]) -> bool:
     return is_valid_service(fact.body) and fact.key == service_key(fact.body.name)
+
+
+def _writer(evidence: Evidence, fact: ParsedFact[ServiceRecord]) -> str:
+    return evidence.of(fact.body.writer or fact.peer)
 
 
 def _forwarding_text(record: ServiceRecord) -> str:
@@ -90,21 +100,28 @@ def _endpoint_step(evidence: Evidence, fact: ParsedFact[EndpointRecord]) -> Step
     return Step(text, body.at_ms, fact.cited, 1, is_main=True)
 
 
+def _concurrent(evidence: Evidence, losers: list[ParsedFact[ServiceRecord]]) -> Iterator[Step]:
+    """Yield the losing versions of a conflict."""
+    for command, fact in {command_of(fact.body, evidence.of): fact for fact in losers}.items():
+        text = f"{_writer(evidence, fact)} concurrently ran '{command}', which is not in force"
+        yield Step(text, fact.body.at_ms, fact.cited, 1, is_main=True)
+
+
 def _earlier(
-    evidence: Evidence, newest: ParsedFact[ServiceRecord], revisions: list[ParsedFact[ServiceRecord]]
+    evidence: Evidence, current: list[ParsedFact[ServiceRecord]], revisions: list[ParsedFact[ServiceRecord]]
 ) -> Iterator[Step]:
     """Yield previous definitions, newest first.
 
     Some may still be in the stream of a host that has not seen the newest.
     """
-    name = newest.body.name
+    name = current[0].body.name
     replaced = [fact for fact in evidence.replaced(ServiceRecord) if fact.body.name == name and _is_valid(fact)]
-    before = {(fact.origin, fact.seq): fact for fact in (*replaced, *revisions) if fact is not newest}
+    before = {(fact.origin, fact.seq): fact for fact in (*replaced, *revisions) if fact not in current}
     order = sorted(before.values(), key=lambda fact: (fact.body.revision, fact.peer), reverse=True)
     for fact in order[:EARLIER_MAX]:
         record = fact.body
         how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
         where = "" if record.kind == REMOVED else f" {_forwarding_text(record).replace('forwards', 'forward', 1)}"
-        yield Step(f"previously, {evidence.of(fact.peer)} {how}{where}", record.at_ms, cited(fact.origin, fact.seq), 1)
+        yield Step(f"previously, {_writer(evidence, fact)} {how}{where}", record.at_ms, cited(fact.origin, fact.seq), 1)
     if evidence.history_error:
         yield Step(f"previous definitions are unknown: {evidence.history_error}", depth=1)

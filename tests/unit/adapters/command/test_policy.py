@@ -20,7 +20,7 @@ def test_all_documents_of_a_file_are_applied_together(requests: Requests, tmp_pa
     file.write_text("kind: Namespace\n---\n---\nkind: List\nitems: [{kind: NetworkPolicy}]\n")
     assert policy.policy(["apply", str(file)]) == ""
     ((method, path, form),) = requests
-    assert (method, path) == ("POST", "/policies")
+    assert (method, path) == ("POST", "/policies?verbose=true")
     documents = [json.loads(text) for name, text in form if name == "document"]
     assert documents == [{"kind": "Namespace"}, {"kind": "NetworkPolicy"}]
     assert ("author", "anna") in form

@@ -8,17 +8,18 @@ import pytest
 
 from core.defaults import EXTERN
 from core.dns.registry import DNS_ADD
+from core.events import CommandReceived, PolicySet
 from core.facts.keys import name_key, peer_key, policy_key
+from core.facts.record_register import KUBERNETES
 from core.facts.types import NameRecord, PeerRecord, PolicyRecord, gone, put
 from core.health.problems import Problem
 from core.membership.lost_records import REPORTED_MS
-from core.policy.registry import KUBERNETES
 from core.protocol.messages import Deltas
-from core.types import Instant, address_of
+from core.types import Instant, address_of, utc_text
 from crdt.fact import Change, Origin
 from crdt.stream import DELETIONS_KEPT_MAX, Stream
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook
-from tests.unit.core.policy.policy_host import WEB_FROM_API
+from tests.unit.core.policy.policy_host import WEB_FROM_API, policy
 
 KEY, POLICY = policy_key("default", "web-from-api"), PolicyRecord(3, WEB_FROM_API, "anna", 1_000)
 ADDRESS = address_of("192.0.2.7")
@@ -99,3 +100,19 @@ def test_a_lost_dns_record_is_reported_until_it_is_back_or_for_a_day(is_added_ag
     peer.advance(0 if is_added_again else REPORTED_MS)
     peer.receives(*BOOT, PRINTER if is_added_again else BOOT[0])
     assert not peer.warnings()
+
+
+@pytest.mark.parametrize("is_lost_winner", [True, False])
+def test_host_with_room_for_one_side_of_a_conflict_keeps_the_winner_and_reports_the_loser(is_lost_winner: bool) -> None:
+    peer = Peer(*BOOT[:1])
+    peer.link_down(1)
+    peer.happens(CommandReceived(1, PolicySet((policy("web-from-api", {"podSelector": {}}),), "ben")))
+    (own,) = peer.copies()
+    number = own.revision + (1 if is_lost_winner else -1)
+    concurrent = replace(POLICY, revision=number, seen=(0, number))
+    peer.session(1, LOW)
+    peer.receives(*BOOT[:1], put(KEY, concurrent))
+    peer.receives(*BOOT)
+    winner, loser = (concurrent, own) if is_lost_winner else (own, concurrent)
+    assert peer.copies() == [known.record for known in peer.replica.policy.registry.known.values()] == [winner]
+    assert f"the policy default/web-from-api from {utc_text(loser.at_ms)}" in peer.warnings()

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
+from core.facts.policy_copies import DOCUMENT_MAX, fits, is_placeholder, packed, unpacked
 from core.facts.types import PolicyRecord, parse, put
 from core.policy.parse_network_policy import API_VERSIONS, fail_closed_policy_of
-from core.policy.policy_copies import DOCUMENT_MAX, fits, is_placeholder, packed, unpacked
 from crdt.fact import FACT_BODY_SIZE_MAX
 
 

@@ -13,6 +13,7 @@ from core.events import (
     PolicyRemove,
 )
 from core.facts.keys import policy_key
+from core.facts.record_register import REVISION_MAX
 from core.facts.types import PolicyRecord, gone, put
 from core.policy import registry
 from tests.unit.core.playbook import ME
@@ -37,7 +38,7 @@ def test_policy_outlives_its_deleted_fact_until_a_newer_revision_removes_it():
     assert not host.allows_ingress("c2", "10.32.0.99", 80)
     host.run_command(PolicyRemove(("closed",), "anna"))
     assert host.allows_ingress("c2", "10.32.0.99", 80)
-    assert host.book.replica.facts.get(ME, key, PolicyRecord).revision == 6
+    assert host.book.replica.facts.get(ME, key, PolicyRecord).revision > 5
 
 
 def test_kubernetes_node_takes_policies_only_from_the_api_server():
@@ -129,3 +130,18 @@ def test_namespace_labels_are_not_overridden_by_another_cluster() -> None:
     assert host.allows_ingress("c2", local_address, 80)
     host.receive_policy(namespace("y"), 9, cluster="b")
     assert host.allows_ingress("c2", local_address, 80)
+
+
+def test_applying_the_policy_in_force_writes_nothing_and_says_so():
+    host = PolicyHost()
+    assert host.apply_policies(CLOSED) == ""
+    written = host.book.replica.facts.of(ME, PolicyRecord)
+    assert host.apply_policies(CLOSED) == "the policy default/closed is unchanged\n"
+    assert host.book.replica.facts.of(ME, PolicyRecord) == written
+
+
+def test_change_that_all_hosts_would_ignore_is_refused():
+    host = PolicyHost()
+    host.hears(OTHER, [put(policy_key("default", "closed"), PolicyRecord(REVISION_MAX - 1, "", "ben", 0))])
+    assert "the last possible revision" in host.apply_policies(CLOSED)
+    assert not host.book.replica.facts.of(ME, PolicyRecord)

@@ -19,7 +19,7 @@ def test_dns_name_that_shadows_an_imported_service_causes_a_warning() -> None:
     (service,) = host.services()
     assert "db resolves to an address registered with 'weave dns-add' on " in service.problem
     response = host.run_command(ServiceSet("db", "import", "", (), ("192.0.2.8:5432",)))
-    assert response.startswith("db resolves to"), "the existing service can still be changed"
+    assert response.splitlines()[-1].startswith("db resolves to"), "the existing service can still be changed"
 
 
 @pytest.mark.parametrize(

@@ -20,9 +20,11 @@ def test_the_highest_revision_wins_whichever_host_writes_it() -> None:
     remote_record = ServiceRecord("web", 5, "export", "tcp", 8080, (), ("app:80",), (), "tcp", 0)
     host = Host(delta_of(LOW, put(service_key("web"), remote_record)))
     assert [service.port for service in host.services()] == [8080]
-    assert host.run_command(export("web", "80")) == ""
+    assert "was 'weave service export web 8080/tcp --to app:80 --on all'" in host.run_command(export("web", "80"))
+    assert host.run_command(export("web", "80")) == "", "an equal service replaces nothing"
     assert [service.port for service in host.services()] == [80]
-    newer = replace(remote_record, revision=7, port=9090)
+    own = host.book.replica.facts.get(ME, service_key("web"), ServiceRecord)
+    newer = replace(remote_record, revision=own.revision + 1, port=9090)
     stream = (
         Stream.empty(Origin(LOW, 1))
         .append([put(service_key("web"), remote_record)])
@@ -42,3 +44,14 @@ def test_removed_service_is_not_resurrected_by_a_stale_peer() -> None:
     old = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "tcp", 0)
     host.process(host.book.hears(1, Deltas((delta_of(LOW, put(service_key("web"), old)),))))
     assert host.services() == ()
+
+
+def test_old_removal_is_kept_while_another_host_still_has_the_service(monkeypatch) -> None:
+    monkeypatch.setattr("core.services.commands.REMOVED_MAX", 1)
+    remote_record = ServiceRecord("a", 5, "export", "tcp", 8080, (), ("app:80",), (), "tcp", 0)
+    host = Host(delta_of(LOW, put(service_key("a"), remote_record)))
+    for name in "abc":
+        host.run_command(export(name, "80"))
+        host.run_command(ServiceRemove(name))
+    assert not host.services()
+    assert [record.name for _, record in host.book.replica.facts.of(ME, ServiceRecord)] == ["a", "c"]

@@ -1,0 +1,89 @@
+"""Watches the policies, namespaces and services of which several hosts hold a record.
+
+It reports their conflicts, merges equal writes (`crdt.register_storage`), and keeps older versions on the same winner
+(`crdt.register_compatibility`). It never changes which value is in force.
+"""
+
+from __future__ import annotations
+
+from core.component import Component
+from core.context import Context
+from core.facts.definitions import change_for, published
+from core.facts.record_register import Definition, RecordRegister
+from core.facts.types import PolicyRecord, ServiceRecord
+from core.ipam.peer_names import PeerLabels
+from core.log_level import LogLevel
+from core.ordered_set import OrderedSet
+from core.registers.conflicts import Conflict, conflict_of
+from core.types import PeerName
+from crdt.fact import Change, size_of
+from crdt.register import Register, Write
+from crdt.register_compatibility import raised_winner
+from crdt.register_storage import is_spare, merged_winner
+
+
+def upkeep(register: Register, me: str) -> Write | None:
+    """Return the copy of the winner that a host should publish, if any.
+
+    Any host with a spare record raises the revision, because the winner's holder may be down or run an older version.
+    """
+    holds_winner = me == register.heads[0]
+    if (raised := raised_winner(register)) is not None:
+        return raised if holds_winner or is_spare(register, me) else None
+    if holds_winner and (merged := merged_winner(register)) != register.winner:
+        return merged
+    return None
+
+
+class RegisterUpkeep(Component):
+    """The conflicts that this host knows, and the copies that it has to publish."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._labels = PeerLabels(context)
+        self._changed_keys = context.facts.watch_keys((PolicyRecord, ServiceRecord))
+        self._holders: dict[str, tuple[PeerName, ...]] = {}
+        self._contested: dict[str, RecordRegister[Definition]] = {}
+        self._due: dict[str, Change] = {}
+        """The copies that wait until this host has caught up and has room."""
+
+    def conflicts(self) -> tuple[Conflict, ...]:
+        """Return all conflicts, by key."""
+        return tuple(conflict_of(key, self._contested[key], self._labels.of) for key in sorted(self._contested))
+
+    def facts_changed(self) -> None:
+        """Process changed facts. O(holders of the changed keys)."""
+        if self._changed_keys:
+            self._refresh()
+        if self._due and self._context.in_sync:
+            for key, change in tuple(self._due.items()):
+                if size_of(change) <= self._context.room:
+                    self._context.write(self._due.pop(key))
+
+    def _refresh(self) -> None:
+        peers_by_key: dict[str, list[PeerName]] = {}
+        for peer, keys in self._changed_keys.items():
+            for key in keys:
+                peers_by_key.setdefault(key, []).append(peer)
+        self._changed_keys.clear()
+        for key, peers in peers_by_key.items():
+            records = published(self._context.facts, key, OrderedSet((*self._holders.pop(key, ()), *peers)))
+            was_contested = self._contested.pop(key, None) is not None
+            self._due.pop(key, None)
+            if records:
+                self._holders[key] = tuple(records)
+            if len(records) > 1:
+                self._examine(key, RecordRegister(records), was_contested=was_contested)
+
+    def _examine(self, key: str, register: RecordRegister[Definition], *, was_contested: bool) -> None:
+        context = self._context
+        if register.losers:
+            self._contested[key] = register
+            if not was_contested:
+                context.log(LogLevel.WARNING, conflict_of(key, register, self._labels.of).problem().text)
+        # In a large network, a copy from every host would cost more than the wait for one that has a record.
+        if context.is_large and context.me not in register.records:
+            return
+        copy = upkeep(register, context.me)
+        if copy is not None and (change := change_for(key, register, copy)) is not None:
+            self._due[key] = change
