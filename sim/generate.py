@@ -112,6 +112,7 @@ FEATURES = {
     "passwords": 0.15,
     "outage": 0.85,
     "turnover": 0.3,
+    "conflicts": 0.4,
 }
 """With their probabilities in `swarm`."""
 PROFILE_FEATURES = {"edge": ("expose",), "services": ("expose", "services", "health"), "policy": ("policy",)}
@@ -119,7 +120,8 @@ STABLE_BASES, STABLE_FEATURES = ("all", "home", "sparse"), ("lock", "restores", 
 """These features need a base whose hosts neither come nor go by themselves."""
 BASES_WITHOUT_OUTAGE = ("lock", "ageing")
 """These rarely have the three members that are needed to check connectivity in a partition."""
-STATE_LOSS_PROBABILITY, ISOLATING_FEATURES = 0.2, ("partitions", "restarts", "ranges", "outage", *STABLE_FEATURES)
+STATE_LOSS_PROBABILITY = 0.2
+ISOLATING_FEATURES = ("partitions", "restarts", "ranges", "outage", "conflicts", *STABLE_FEATURES)
 """Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
 PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
 

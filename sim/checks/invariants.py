@@ -37,7 +37,8 @@ I26 On Docker networks that span hosts by name, no address is allocated twice un
     keeps its subnet, and every host reports the conflicts between networks that were created apart.
 I27 Also during faults, a working host restarts its containers, and starts new ones while it has a free address.
 I28 After faults end, packets reach exactly the containers on their network that the policies allow.
-I29 No policy is lost, and no deleted policy returns.
+I29 An acknowledged change of a policy or service is in force, was replaced by one that had seen it, or is reported as a
+    conflict. Nothing that was replaced returns.
 I30 Also during faults, containers whose hosts have had running agents and a working path for 35 s exchange unicast and
     broadcast, and resolve each other's names.
 I31 Also during faults, a request for an address is answered if a reachable host may safely grant one.
@@ -47,7 +48,7 @@ I33 After faults end, every host calls a placed Compose project healthy exactly 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
-`networks`, I27 in `availability`, I28 in `traffic`, I29 in `policy_revisions`, I30 in `connectivity`, I31 in
+`networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
 `address_requests`, I32 in `kept_addresses`, I33 in `projects`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
@@ -75,6 +76,7 @@ from crdt.store import Joined, Store
 from sim.action import Action
 from sim.checks import projects, readiness, reinstalls, running_containers, traffic
 from sim.checks import services as serving
+from sim.checks.acknowledged_writes import WriteChecks
 from sim.checks.address_requests import AddressRequestChecks
 from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
@@ -90,7 +92,6 @@ from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.networks import NetworkChecks
 from sim.checks.policies import PolicyChecks
-from sim.checks.policy_revisions import PolicyRevisionChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, contradiction_count, exceeded_limit, view_difference
@@ -123,7 +124,7 @@ class Checks:
         self._names = NameChecks(simulation)
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
-        self._revisions = PolicyRevisionChecks(simulation)
+        self._writes = WriteChecks(simulation)
         self._availability = AvailabilityChecks(simulation, self._facts, self._rings)
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
@@ -168,7 +169,8 @@ class Checks:
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
-        """Check I2 on the addresses in a response, I3 on the host that allocated them, I17 and I27."""
+        """Check I2 on the addresses in a response, I3 on the host that allocated them, I17, I27 and I29."""
+        self._writes.observer.answered(host, answer)
         pending = self._expected.pending[host.index].get(answer.request)
         if pending and (user := self._expected.users[host.index].get(pending.user)):
             if not isinstance(answer.reply, Ok):
@@ -224,6 +226,7 @@ class Checks:
             for origin in self._store.incarnations(host.config.peer):
                 self._store.drop(origin)
         self._observe(host, recovered.streams)
+        self._writes.observer.started(host, recovered.streams)
         self._reachability.started(host, recovered)
         self._simulation.docker.agent_started(host)
 
@@ -239,6 +242,8 @@ class Checks:
         self._rings.applied(host)
         self._availability.applied(host)
         self._policies.applied(host)
+        self._writes.observer.applied(host, event)
+        self._writes.applied(host, effects)
         self._purge.applied(host, effects)
         self._lock.applied(host, effects)
         if "allocate-in-subnet" in self._simulation.done:
@@ -275,7 +280,7 @@ class Checks:
         self._cluster.snapshot()
         self._ephemeral.snapshot()
         self._policies.snapshot()
-        self._revisions.snapshot()
+        self._writes.observer.snapshot()
         self.requests.snapshot()
         self._lock.snapshot()
         self._lans.snapshot()
@@ -340,7 +345,7 @@ class Checks:
         if problems and not is_exhaustive:
             return problems
         problems.extend(self._names.unfinished(replicas))
-        problems.extend(self._revisions.unfinished(replicas))
+        problems.extend(self._writes.unfinished(replicas))
         problems.extend(readiness.unfinished(self._simulation, replicas))
         problems.extend(running_containers.unfinished(self._simulation, replicas))
         problems.extend(self._networks.unfinished(replicas))

@@ -4,7 +4,8 @@
   A revision that any host has replaced is exempt: nobody need inherit it, and that host's stream may arrive later.
   This hides no failure to inherit, because the heir drops the stream first, and is checked at that moment.
 - After faults end in a scenario with a short `purge_ms`, only the remaining hosts have streams, addresses and votes,
-  and their records about the past are bounded.
+  and their records about the past are bounded. A purge may wait for a conflict in which every member has a record,
+  because a stream has room for only one version of a policy or service.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from core.replica import Replica
 from core.types import Address, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from sim.checks.write_observer import record_of
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -55,8 +57,17 @@ class PurgeChecks:
             return
         members = OrderedSet(host.config.peer for host, _ in replicas)
         for host, replica in replicas:
-            if remains := next(_remains(replica, members), ""):
+            awaited = OrderedSet(self._holders_of_conflicts(replica, members))
+            if remains := next(_remains(replica, members, awaited), ""):
                 yield f"I22: {host.name} {remains}"
+
+    def _holders_of_conflicts(self, replica: Replica, members: OrderedSet[PeerName]) -> Iterator[PeerName]:
+        """Yield the peers that have a version of a contested name for which no member may have room."""
+        writes, facts = self._simulation.expected.writes, replica.facts
+        for key in filter(writes.is_contested, writes.by_key):
+            holders = [peer for peer in facts.peers() if record_of(replica, peer, key)]
+            if all(member in holders for member in members):
+                yield from holders
 
     def _is_superseded(self, fact: Fact) -> bool:
         """Return whether any host has saved a later revision of a service or policy."""
@@ -86,11 +97,11 @@ def _is_lost(replica: Replica, fact: Fact) -> bool:
     return False
 
 
-def _remains(replica: Replica, members: OrderedSet[PeerName]) -> Iterator[str]:
+def _remains(replica: Replica, members: OrderedSet[PeerName], awaited: OrderedSet[PeerName]) -> Iterator[str]:
     facts, ring = replica.facts, replica.allocator.ring
     for peer in facts.peers():
         # Only a version that knows all kinds in a stream may purge it.
-        if peer not in members and all(fact.kind in KINDS for fact in facts_of(replica.store, peer)):
+        if peer not in (*members, *awaited) and all(fact.kind in KINDS for fact in facts_of(replica.store, peer)):
             yield f"still has the stream of {peer}"
     yield from (f"still waits for the vote of {peer}" for peer in replica.voters() if peer not in members)
     seeds = {name: None for _, _, vote in facts.all(SeedAccepted) for name in vote.value}

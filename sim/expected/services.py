@@ -1,12 +1,14 @@
 """Tracks which services (load-balanced ports) simulated users have created, so that the checks know what to expect.
 
-It records whether each service must exist, and to which containers it must forward. Each service is changed on only one
-host, so its last change is known. The property tests of `core` cover concurrent changes.
+It records whether each service must exist, and to which containers it must forward. That is known while only one host
+changes it. Once a second host exports it, any host may change it, and `sim.expected.writes` alone says what to expect.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+from core.ordered_set import OrderedSet
 
 PORT = 10_000
 """The port of service 0."""
@@ -33,6 +35,8 @@ class ExpectedServices:
 
     def __init__(self) -> None:
         self._services: dict[int, Promised] = {}
+        self._shared: OrderedSet[int] = OrderedSet()
+        """The services that several hosts change."""
         self.exposures: dict[tuple[int, str], bool | None] = {}
         """By host and named network, whether the host is exposed there; None while that is unknown."""
 
@@ -41,7 +45,9 @@ class ExpectedServices:
         return PORT + service
 
     def is_there(self, host: int, service: int) -> bool:
-        """Return whether a service is known to exist, and is managed on that host."""
+        """Return whether a service is known to exist and is managed on that host, or is shared."""
+        if service in self._shared:
+            return True
         expected = self._services.get(service)
         return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
@@ -51,6 +57,11 @@ class ExpectedServices:
         A service that is bound again keeps its network.
         """
         expected = self._services.get(service)
+        if expected is not None and expected.host != host and not (network or expected.network):
+            del self._services[service]
+            self._shared.add(service)
+        if service in self._shared:
+            return not network
         if expected is not None and (expected.host != host or not expected.is_sure):
             return False
         if expected is not None and not expected.is_gone:
@@ -62,7 +73,8 @@ class ExpectedServices:
         """Record a request to remove a service. Return False if it does not exist."""
         if not self.is_there(host, service):
             return False
-        self._services[service] = Promised(host, "", is_gone=True, network=self._services[service].network)
+        if service not in self._shared:
+            self._services[service] = Promised(host, "", is_gone=True, network=self._services[service].network)
         return True
 
     def answered(self, name: str, *, is_done: bool) -> None:

@@ -16,6 +16,7 @@ from core.types import RequestId, cidr_of
 from sim.expected.dns_records import ExpectedNames
 from sim.expected.pods import ExpectedPods
 from sim.expected.services import ExpectedServices
+from sim.expected.writes import ExpectedWrites
 
 REPLIES_MAX = 1_000
 """Number of responses that are kept per host."""
@@ -100,6 +101,7 @@ class ExpectedState:
     names: ExpectedNames = field(default_factory=lambda: ExpectedNames(0))
     """DNS names that were added and removed manually."""
     services: ExpectedServices = field(default_factory=ExpectedServices)
+    writes: ExpectedWrites = field(default_factory=ExpectedWrites)
     pods: ExpectedPods = field(default_factory=ExpectedPods)
     _holders: dict[str, tuple[Holder, ...]] = field(default_factory=dict)
 

@@ -21,6 +21,7 @@ from sim.action import Action
 from sim.faults import (
     ageing,
     clusters,
+    concurrent_writes,
     disks,
     docker_plugin,
     ephemeral,
@@ -93,6 +94,7 @@ FEATURE_GENERATORS: dict[str, tuple[Generator, int]] = {
     "restores": (restores.restores, 3),
     "lock": (lock.toggles, 3),
     "passwords": (passwords.rotation, 6),
+    "conflicts": (concurrent_writes.conflicts, 3),
 }
 """The generators of the features of `swarm`, and about how often each runs."""
 ENDING_GENERATORS: dict[str, Generator] = {"outage": outages.outage, "turnover": turnover.turnover}

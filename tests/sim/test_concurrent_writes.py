@@ -1,0 +1,217 @@
+"""Tests commands that change one policy, namespace or service on hosts that have not heard from each other."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from functools import cache
+
+import pytest
+
+from adapters.agent.http.policy_text import policies_text
+from core.events import PolicySet
+from core.health.problems import Problem
+from sim.actions import (
+    ApplyPolicy,
+    BackUp,
+    BindService,
+    Export,
+    Heal,
+    Kill,
+    RemovePolicy,
+    RemoveService,
+    ResetHost,
+    RollBack,
+    Split,
+    Start,
+    StepClock,
+)
+from sim.faults.policies import SPECS
+from tests.support.released_agent import Release
+from tests.support.releases import VERSION_0_11_0
+from tests.unit.sim.watched import THREE, TWO, A, B, C, SimulatedNetwork
+
+NOW_MS, YEAR_MS = 1_800_000_000_000, 365 * 86_400_000
+
+
+@cache
+def previous_release() -> Release:
+    try:
+        return Release(VERSION_0_11_0)
+    except subprocess.CalledProcessError:
+        pytest.skip(f"this copy of the repository lacks the commit {VERSION_0_11_0}")
+
+
+class Network(SimulatedNetwork):
+    """Hosts with equal clocks, whose users write versions 0 to 3 of one policy or one service. None removes it."""
+
+    def __init__(self, kind: str, hosts: tuple = THREE, old: tuple[int, ...] = (), **fields: object) -> None:
+        super().__init__(hosts, **fields)
+        self.kind = kind
+        for host in self.world.hosts:
+            host.clock.step(1000 * (NOW_MS - host.clock.at(self.world.now_us).wall_ms))
+        self.restart(*old, is_old=True)
+        self.write((A, 0), (B, 0))
+
+    def step_for(self, host: int, version: int | None):
+        if self.kind == "policy":
+            return RemovePolicy(host, 1) if version is None else ApplyPolicy(host, 1, version)
+        return RemoveService(host, 1) if version is None else Export(host, 1, f"v{version}", is_everywhere=True)
+
+    def do(self, *steps: object) -> None:
+        for step in steps:
+            assert self.perform(step) == [True]
+            self.wait(30_000 if step == Heal() else 2_000)
+
+    def write(self, *writes: tuple[int, int | None]) -> None:
+        self.do(*(self.step_for(*write) for write in writes))
+        assert not self.simulation.refused
+
+    def write_while_a_is_apart(self, *writes: tuple[int, int | None]) -> None:
+        self.do(Split((A,)))
+        self.write(*writes)
+        self.do(Heal())
+
+    def restart(self, *hosts: int, is_old: bool = False) -> None:
+        for host in hosts:
+            self.perform(Kill(host))
+            self.world.hosts[host].make = previous_release().start if is_old else None
+            self.perform(Start(host))
+            self.wait(10_000)
+
+    def statuses(self) -> list:
+        return [host.replica.describe(host.clock.at(self.world.now_us)) for host in self.simulation.up()]
+
+    def in_force(self) -> set[int | None]:
+        return set(map(self._version_in, self.statuses()))
+
+    def _version_in(self, status) -> int | None:
+        if status.services:
+            return int(status.services[0].targets[0][1])
+        return status.policy and SPECS.index(json.loads(status.policy.policies[0].document)["spec"])
+
+    def warnings(self, kind: Problem = Problem.WRITE_CONFLICT) -> list[str]:
+        return [problem.text for status in self.statuses() for problem in status.problems if problem.kind == kind]
+
+
+@pytest.fixture(params=["policy", "service"])
+def kind(request: pytest.FixtureRequest) -> str:
+    return request.param
+
+
+PARTITIONS = {
+    "earlier removal": (((B, None), (A, 1)), 1, True),
+    "later change and removal": (((A, 1), (B, 2), (C, None)), 1, True),
+    "more earlier changes": (((B, 2), (B, 3), (A, 1)), 1, True),
+    "equal changes": (((A, 1), (B, 1)), 1, False),
+    "equal removals": (((A, None), (B, None)), None, False),
+    "one side only": (((B, 1), (C, None)), None, False),
+}
+"""The writes, the version that wins, and whether they conflict."""
+
+
+@pytest.mark.parametrize("case", PARTITIONS)
+def test_hosts_agree_on_the_winner_and_warn_until_the_next_write(kind: str, case: str) -> None:
+    network, (writes, winner, is_conflict) = Network(kind), PARTITIONS[case]
+    network.write_while_a_is_apart(*writes)
+    network.restart(B)
+    assert (network.in_force(), len(network.warnings())) == ({winner}, 3 * is_conflict)
+    network.write((C, 1))
+    assert (network.in_force(), network.warnings()) == ({1}, [])
+    network.settle()
+
+
+def test_warning_names_the_writers_and_not_the_holders_of_copies(kind: str) -> None:
+    network = Network(kind)
+    network.write_while_a_is_apart(*PARTITIONS["later change and removal"][0])
+    (text,) = set(network.warnings())
+    assert "the version from a (" in text
+    assert "is in force, not the removal from c (" in text
+    if kind == "policy":
+        assert "'weave policy rm default/p1'" in text
+    else:
+        assert (
+            "'weave service export s1 10001/tcp --to v1:80 --on all' to keep it, or else 'weave service rm s1'" in text
+        )
+
+
+def test_losing_labels_of_a_namespace_can_be_read_and_applied() -> None:
+    network = Network("policy", TWO)
+    network.do(Split((A,)))
+    for host in network.world.hosts:
+        document = {"kind": "Namespace", "metadata": {"name": "shop", "labels": {"team": host.name}}}
+        network.simulation.operate(host, PolicySet((json.dumps(document),), "anna"))
+        network.wait(1_000)
+    network.do(Heal())
+    losing = policies_text(network.statuses()[B]).partition("is not in force: ")[2]
+    assert json.loads(losing)["metadata"]["labels"] == {"team": "a"}
+    network.simulation.operate(network.world.hosts[B], PolicySet((losing,), "anna"))
+    network.settle()
+    assert not network.warnings()
+
+
+def test_write_straight_after_a_start_replaces_what_the_host_has_missed_whatever_its_clock(kind: str) -> None:
+    network = Network(kind)
+    network.do(Kill(B), StepClock(B, -YEAR_MS))
+    network.write((A, 1), (A, 2))
+    network.perform(Start(B))
+    network.write((B, 0))
+    assert (network.in_force(), network.warnings()) == ({0}, [])
+
+
+def test_dropping_former_targets_does_not_undo_a_removal() -> None:
+    network = Network("service")
+    network.do(BindService(A, 1, "v1"), Split((A,)), RemoveService(B, 1))
+    network.wait(70_000)
+    network.do(Heal())
+    assert (network.in_force(), network.warnings()) == ({None}, [])
+
+
+@pytest.mark.parametrize(("hosts", "is_purged"), [(THREE, True), (TWO, False)])
+def test_conflict_outlives_a_writer_that_has_left(kind: str, hosts: tuple, is_purged: bool) -> None:
+    network = Network(kind, hosts, purge_ms=20_000)
+    network.write_while_a_is_apart((A, 1), (B, 2))
+    network.do(ResetHost(B))
+    network.wait(90_000)
+    purged, departed = network.world.hosts[A].replica.purged, network.world.hosts[B].config.peer
+    assert (network.in_force(), len(network.warnings())) == ({2}, len(hosts) - 1)
+    assert bool(purged.get(departed)) == is_purged
+    network.write((A, 1))
+    network.wait(30_000)
+    assert purged.get(departed)
+
+
+def test_removal_on_a_restored_host_does_not_beat_the_change_that_it_has_lost(kind: str) -> None:
+    network = Network(kind)
+    network.do(BackUp(A))
+    network.write((A, 1))
+    network.do(RollBack(A), Split((A,)), Start(A))
+    network.wait(30_000)
+    network.write((A, None))
+    network.do(Heal())
+    assert (network.in_force(), len(network.warnings())) == ({1}, 3)
+
+
+def test_hosts_of_the_previous_release_select_the_same_winner_also_after_going_back(kind: str) -> None:
+    network = Network(kind, old=(C,))
+    network.write_while_a_is_apart((A, 1), (B, 2), (B, None))
+    assert (network.in_force(), len(network.warnings())) == ({1}, 2)
+    network.write((C, 3))
+    assert (network.in_force(), network.warnings()) == ({3}, [])
+    network.write_while_a_is_apart((A, 2), (C, None))
+    assert network.in_force() == {2}
+    network.restart(A, B, is_old=True)
+    assert network.in_force() == {2}
+    network.write((B, None))
+    network.restart(A, B, C)
+    assert (network.in_force(), network.warnings()) == ({None}, [])
+
+
+@pytest.mark.parametrize("version", [2, None])
+def test_upgrade_keeps_the_winner_of_the_previous_release_without_a_warning(kind: str, version: int | None) -> None:
+    network = Network(kind, old=(A, B, C))
+    network.write_while_a_is_apart((B, version), (A, 1))
+    for host in (A, B, C):
+        assert network.in_force() == {version}
+        network.restart(host)
+    assert (network.in_force(), network.warnings()) == ({version}, [])
