@@ -1,7 +1,8 @@
 """The rule of `weave compose-up`: a service never starts on other storage than it last used, unless that was forced.
 
 A user types commands on three modelled hosts, in any order. The real plan and runner act on each. What is expected
-comes from the model's own history of the database, and never from the product's files or evidence.
+comes from the model's own history of the database, and never from the product's files or evidence. The model
+knows each machine by a letter, whatever its nickname and peer name are.
 
 The only excuses are those that the manual lists under "What the command cannot know".
 """
@@ -35,6 +36,9 @@ from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volu
 from tests.laws.compose_model import ANONYMOUS, NETWORK, ModelHost
 
 HOSTS = "abc"
+LOST = "xyz"
+"""The letters of the machines that others have replaced."""
+NICKNAMES = (*HOSTS, "attic")
 SOURCES = ("shop_data", "/shop/data", "/srv/db", "/etc/letsencrypt", "/shop/app.sqlite", ANONYMOUS)
 PLACED = ("compose.yaml", "weave.yaml", "this host's file")
 CHECKS = (CheckFiles, CheckDriver, PrepareGateway, RecordVersion)
@@ -50,6 +54,10 @@ class Memory:
     name: str = ""
     """What the database was called."""
     containers_on: set[str] = field(default_factory=set)
+
+    def reletter(self, old: str, new: str) -> None:
+        self.placed_on = self.placed_on.replace(old, new)
+        self.containers_on = {at.replace(old, new) for at in self.containers_on}
 
 
 class ThreeHosts(RuleBasedStateMachine):
@@ -70,6 +78,7 @@ class ThreeHosts(RuleBasedStateMachine):
         self.in_use: dict[str, str] = {}
         """The storage that the database last used, by host."""
         self.volumes: set[tuple[str, str]] = set()
+        self.removed: set[str] = set()
         self.is_forced = self.is_plain_compose = False
         if first:
             # As with `DATA=/srv/live docker compose up -d`
@@ -145,6 +154,37 @@ class ThreeHosts(RuleBasedStateMachine):
     def switch_power(self, at: str) -> None:
         self.hosts[at].is_on = not self.hosts[at].is_on
 
+    @rule(at=any_host, nickname=st.sampled_from(NICKNAMES))
+    def rename_the_host(self, at: str, nickname: str) -> None:
+        """A host that has the nickname gets the other one's. The network learns only of those that are on."""
+        host, other = self.hosts[at], self.hosts[self._letters().get(nickname, at)]
+        if not host.is_on or not other.is_on:
+            return
+        settled = [it for it in HOSTS if self._is_settled(it)]
+        other.nickname, host.nickname = host.nickname, nickname
+        assert len(self.hosts) > len(HOSTS) or all(map(self._is_settled, settled)), "a rename needs --force"
+
+    @precondition(lambda self: LOST[-1] not in self.hosts)
+    @rule(at=any_host, is_removed=st.booleans(), copied_from=any_host)
+    def replace_the_machine(self, at: str, is_removed: bool, copied_from: str) -> None:
+        lost, old = LOST[len(self.hosts) - len(HOSTS)], self.hosts[at]
+        old.command("stop", *old.by_service)
+        old.name, old.is_on = lost, False
+        self.hosts |= {lost: old, at: self._new_machine(at, old.nickname)}
+        self._reletter(at, lost)
+        if is_removed:
+            self.removed.add(lost)
+            old.by_service.clear()
+        self.copy_the_directory(copied_from, at)
+        self.repeat(at)
+
+    @rule(at=any_host)
+    def rejoin_under_a_new_peer_name(self, at: str) -> None:
+        host = self.hosts[at]
+        if host.is_on and host.by_service and self._is_settled(at):
+            host.peer = next(self.peer_names)
+            assert self._compose_up(at, Request()), "a host that has kept its containers needs --force"
+
     @invariant()
     def no_volume_is_deleted(self) -> None:
         volumes = {(at, name) for at, host in self.hosts.items() for name in host.volumes}
@@ -160,6 +200,27 @@ class ThreeHosts(RuleBasedStateMachine):
     def _new_machine(self, at: str, nickname: str) -> ModelHost:
         return ModelHost(at, self.sources, self._check_start, self._check_save, nickname, next(self.peer_names))
 
+    def _reletter(self, at: str, lost: str) -> None:
+        """Attribute the history of a letter to the machine that has been lost."""
+        self.memory[at], self.in_weave_yaml[at] = Memory(), ""
+        for memory in self.memory.values():
+            memory.reletter(at, lost)
+        self.in_weave_yaml = {other: hosts.replace(at, lost) for other, hosts in self.in_weave_yaml.items()}
+        self.in_use = {other.replace(at, lost): storage for other, storage in self.in_use.items()}
+        self.volumes = {(other.replace(at, lost), name) for other, name in self.volumes}
+
+    def _letters(self) -> dict[str, str]:
+        """Return the machine of each nickname."""
+        return {self.hosts[at].nickname: at for at in HOSTS}
+
+    def _is_settled(self, at: str) -> bool:
+        """Return whether a host has a placement that it can repeat without `--force`."""
+        host = self.hosts[at]
+        try:
+            return host.is_on and host.contents is not None and not self._plan(host, Request()).risks
+        except Failure:
+            return False
+
     def _check_start(self, host: ModelHost, service: str) -> None:
         if service == "web":
             return
@@ -173,8 +234,9 @@ class ThreeHosts(RuleBasedStateMachine):
         self.in_use = {other: self.in_use[other] for other in kept} | {at: storage}
 
     def _check_save(self, host: ModelHost, contents: Contents) -> None:
-        at, placed_on = host.name, "".join(contents.applied.placement[self.db])
-        before = self.memory[at]
+        at, before = host.name, self.memory[host.name]
+        letters = {self.hosts[lost].nickname: lost for lost in LOST if lost in self.hosts} | self._letters()
+        placed_on = "".join(sorted(letters.get(nickname, "?") for nickname in contents.applied.placement[self.db]))
         if self.is_forced:
             # The user has given up the other hosts' data, but one that has not been told keeps using its own.
             keeps_running = at in placed_on and at in self._running() and self.in_use.get(at) == self.sources[self.db]
@@ -184,9 +246,11 @@ class ThreeHosts(RuleBasedStateMachine):
             if at in placed_on and at not in self.in_use:
                 assert not self._witnesses(at), "a host takes the database without its data"
                 assert not before.placed_on or at in before.placed_on, "a host takes what it has placed elsewhere"
+                is_elsewhere = at not in (self.in_weave_yaml[at] or at)
+                assert not is_elsewhere or at in self._running(), "a host takes what weave.yaml places elsewhere"
             if at in self.in_use and at not in placed_on:
                 assert self._may_be_a_copy(at), "a host gives the database away without its data"
-        containers_on = {other for other in HOSTS if self._has_container(other)}
+        containers_on = {other for other in self.hosts if self._has_container(other)}
         self.memory[at], self.in_weave_yaml[at] = Memory(placed_on, self.db, containers_on), placed_on
 
     def _witnesses(self, at: str) -> list[str]:
@@ -208,7 +272,7 @@ class ThreeHosts(RuleBasedStateMachine):
 
     def _may_be_a_copy(self, at: str) -> bool:
         """After `down`, files on a host that was never placed look like a copy of those that are said to be in use."""
-        is_elsewhere = at not in (self.in_weave_yaml[at] or at) or any(map(self._has_container, HOSTS))
+        is_elsewhere = at not in (self.in_weave_yaml[at] or at) or any(map(self._has_container, self.hosts))
         return is_elsewhere and not self._has_container(at) and not self.memory[at].placed_on
 
     def _has_container(self, at: str) -> bool:
@@ -220,7 +284,8 @@ class ThreeHosts(RuleBasedStateMachine):
 
     def _request(self, db_on: str, web_on: str, force: bool) -> Request:
         services = {at: [self.db] * (at in db_on) + ["web"] * (at == web_on) for at in HOSTS}
-        return Request([f"{at}={','.join(names)}" for at, names in services.items()], is_forced=force)
+        words = [f"{self.hosts[at].nickname}={','.join(names)}" for at, names in services.items()]
+        return Request(words, is_forced=force)
 
     def _compose_up(self, at: str, request: Request, killed_after: int | None = None) -> bool:
         """Return whether the command has accepted the request."""
@@ -268,7 +333,7 @@ class ThreeHosts(RuleBasedStateMachine):
         return plan_up(host.project, translated(host.project, situation), request)
 
     def _others(self, host: ModelHost) -> list[ModelHost]:
-        return [other for other in self.hosts.values() if other is not host]
+        return [other for other in self.hosts.values() if other is not host and other.name not in self.removed]
 
     def _replicas(self, host: ModelHost) -> dict[str, list[Replica]]:
         """Return the other hosts' records, which outlast their being off."""
@@ -300,3 +365,12 @@ def test_a_renamed_service_is_known_by_its_definition_if_its_container_had_other
     hosts.rename(then_up_on="")
     hosts.place("a", db_on="a", web_on="c", force=False)
     assert hosts.memory["a"].placed_on == "c"
+
+
+def test_a_renamed_service_is_known_by_its_container_on_a_replaced_machine() -> None:
+    hosts = ThreeHosts("shop_data")
+    hosts.install(first="a", has_variable=False)
+    hosts.rename(then_up_on="")
+    hosts.replace_the_machine("a", is_removed=False, copied_from="b")
+    hosts.place("a", db_on="a", web_on="b", force=False)
+    assert hosts.hosts["a"].by_service == {}

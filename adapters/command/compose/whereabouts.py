@@ -12,6 +12,7 @@ from dataclasses import dataclass
 
 from adapters.command.compose import data
 from adapters.command.compose.data import Kind, Storage
+from adapters.command.compose.identity import nickname_of, with_nicknames
 from adapters.command.compose.placement import hosts_in, place, services_in
 from adapters.command.compose.project import Project
 from adapters.command.compose.situation import RUNNING, Replica, Situation
@@ -158,9 +159,11 @@ def _predecessors(
     if project.is_partial or project.containers_of(service, situation.containers):
         return []
     placed = situation.applied.placement if situation.applied else services_in(*situation.stored.placement)
-    named = hosts_in((*words, *situation.stored.placement))
+    named = hosts_in(with_nicknames((*words, *situation.stored.placement)))
     # Any other host may run an unrelated project of the same name.
-    elsewhere = (name for name, replicas in situation.replicas.items() if any(it.host in named for it in replicas))
+    elsewhere = (
+        name for name, replicas in situation.replicas.items() if any(nickname_of(it.host) in named for it in replicas)
+    )
     here = filter(None, map(project.service_of, situation.containers))
     known = dict.fromkeys((*here, *placed, *_records(situation), *elsewhere))
     predecessors = []
