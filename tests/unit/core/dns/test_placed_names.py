@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from adapters.agent.http.status_text import dns_text
+from core.dns.placed_names import PlacedNames
 from core.events import PolicyExplain, RemovePeers
 from core.types import Instant
 from tests.unit.core.views.projects.placed_shop import PlacedShop
@@ -72,3 +73,15 @@ def test_the_status_calls_a_record_withheld_only_when_it_is(shop: PlacedShop) ->
     assert remarks() == ["last-known: unreachable!"]
     shop.start(shop.vps, "db")
     assert remarks() == ["", "withheld: unreachable!"]
+
+
+def test_a_revocation_alone_ends_the_placed_names_of_a_host(shop: PlacedShop) -> None:
+    shop.whole()
+    shop.disconnect()
+    context, home = shop.vps.replica._context, shop.home.replica.config.peer
+    placed = PlacedNames(context)
+    placed.refresh()
+    assert placed.includes(home, "shop", "db")
+    context.excluded = (home,)
+    assert placed.refresh() == [home]
+    assert not placed.includes(home, "shop", "db")

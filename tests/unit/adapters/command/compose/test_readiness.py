@@ -61,3 +61,9 @@ def test_the_worst_replica_decides() -> None:
 
 def test_a_service_without_replicas_is_not_waited_for() -> None:
     assert verdict_of(shop(db={"scale": 0}), "db", [], NOW).progress is Progress.DONE
+
+
+def test_one_ready_replica_is_not_enough() -> None:
+    project = shop(db={"scale": 2})
+    assert verdict_of(project, "db", [running(20), running(1)], NOW).progress is Progress.PENDING
+    assert verdict_of(project, "db", [running(20)], NOW).progress is Progress.FAILED

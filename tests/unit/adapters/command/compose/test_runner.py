@@ -9,7 +9,7 @@ import pytest
 
 from adapters.command.compose import runner
 from adapters.command.compose.runner import Runner
-from adapters.command.compose.steps import CheckFiles, RemoveContainers
+from adapters.command.compose.steps import CheckFiles, PullImages, RemoveContainers
 from adapters.shared.command_line import Failure
 from tests.laws.compose_model import ModelHost
 from tests.unit.adapters.command.compose.situations import plan, shop
@@ -61,3 +61,14 @@ def test_each_removed_container_is_named(capsys: pytest.CaptureFixture[str]) -> 
     Runner(host, host, host, host.project, "a").run([RemoveContainers(["shop-db-1", "shop-web-1"])])
     assert host.containers() == []
     assert "shop-db-1, shop-web-1" in capsys.readouterr().err
+
+
+def test_a_pull_replaces_an_image_whatever_the_services_own_policy_is() -> None:
+    releases = {"db": "old", "web": "old"}
+
+    def compose_with_policy_missing(_files: Sequence[str], verb: str, *args: str) -> None:
+        if verb == "pull" and "--policy=always" in args:
+            releases.update({name: "new" for name in releases if name in args})
+
+    Runner(compose_with_policy_missing, None, OneOverride(), shop(), "a").run([PullImages(["web"])])
+    assert releases == {"db": "old", "web": "new"}

@@ -95,3 +95,14 @@ def test_a_creation_time_in_whole_seconds_is_allowed_its_rounding(
 def test_the_last_mount_at_a_path_counts_and_its_name_is_unescaped() -> None:
     mounts = "systemd-1 /mnt/my\\040nas autofs rw 0 0\nnas:/ /mnt/my\\040nas nfs4 rw 0 0\n"
     assert file_systems(mounts) == {"/mnt/my nas": "nfs4"}
+
+
+def test_a_directory_that_this_user_cannot_read_may_have_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(path: str) -> None:
+        raise PermissionError(path)
+
+    # No mode closes a directory to root.
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "scandir", refuse)
+        described = PathInspector()(str(tmp_path))
+    assert described.has_files

@@ -95,6 +95,13 @@ def test_an_exit_that_no_agent_watched_completes_only_a_known_job(shop: PlacedSh
     assert shop.verdict()[0] == failing
 
 
+def test_a_failed_replica_of_a_job_is_not_completed_by_the_success_of_another(shop: PlacedShop) -> None:
+    shop.whole(**WITH_JOB)
+    shop.run(shop.home, "shop-migrate-2").stop(exit_code=1)
+    shop.remove(complete(shop))
+    assert shop.verdict()[0] == ["migrate"]
+
+
 def test_a_pruned_job_of_a_project_that_0_10_0_has_placed_is_remembered(shop: PlacedShop) -> None:
     shop.home.happens(ProjectsDeclared((Declaration("shop"),)))
     shop.start(shop.vps, "web", depends_on=("migrate",))
