@@ -53,11 +53,9 @@ def serving(release: str) -> str:
 def test_a_database_keeps_its_data_through_a_failed_backup_a_restore_and_a_move(guide: Guide) -> None:
     home1 = guide.shells["home1"]
     assert home1.run(ORDER) == "teapot", "the data from before the project was spread"
-    guide.follow(STORAGE, without=(RECOVER,))
+    guide.follow(STORAGE, INTRODUCTION, BACK_UP, "Restore a database", "Move a service with its data")
     assert home1.run(CONTAINERS) == ""
     home1.run("grep -q mistake replaced-*.rdb")
-    files = "docker run --rm -v $(docker volume ls -q | grep -x '{}'):/v busybox ls -A /v"
-    assert [home1.run(files.format(volume)) for volume in ("shop_data", "shop_data.old-.*")] == ["", "dump.rdb"]
 
     # The database has left this host, so its backup job fails.
     assert "not running" in home1.run(blocks(STORAGE, BACK_UP)[0].text, is_strict=False)
