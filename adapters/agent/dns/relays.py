@@ -25,6 +25,7 @@ from typing import Any, Protocol, TypeVar
 
 from aiohttp import web
 
+from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from adapters.shared.atomic_file import atomic_write
@@ -294,7 +295,7 @@ class Relays(AgentPart):
 
     async def _post(self, request: web.Request) -> web.Response:
         try:
-            relay = relay_of(str((await request.post()).get("settings", "")))
+            relay = relay_of((await read_form(request)).value("settings"))
         except ValueError as error:
             return web.Response(status=400, text=f"{error}\n")
         problem = await self.set(request.match_info["key"], relay)

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands
-from adapters.agent.http.listener import parameters
+from adapters.agent.http.form import read_form
 from adapters.agent.http.report import name_entry
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
 from adapters.agent.status_reader import StatusReader
@@ -89,7 +89,7 @@ class NameRoutes(AgentPart):
 
     async def _put(self, request: web.Request) -> web.Response:
         """Register one address for a name. A name outside the weave domain is silently ignored, as scripts expect."""
-        name = (await parameters(request)).get("fqdn", [""])[0]
+        name = (await read_form(request)).value("fqdn")
         try:
             absolute(name, self._settings.config.domain)
         except InvalidDnsName:
@@ -98,21 +98,19 @@ class NameRoutes(AgentPart):
         return await self._commands.carry_out(command, empty=True)
 
     async def _add(self, request: web.Request) -> web.Response:
-        form = await request.post()
-        addresses, ports, texts = (
-            tuple(str(value) for value in form.getall(field, [])) for field in ("address", "port", "txt")
-        )
-        ttl = str(form.get("ttl", "-1"))
+        form = await read_form(request)
+        addresses, ports, texts = (form.values(field) for field in ("address", "port", "txt"))
+        ttl = form.value("ttl", "-1")
         if whole_number(ttl.removeprefix("-"), 0, sys.maxsize) is None:
             return web.Response(status=400, text=f"invalid TTL {ttl[:64]!r}: expected a number of seconds\n")
-        container, name = request.match_info["container"], str(form.get("fqdn", ""))
+        container, name = request.match_info["container"], form.value("fqdn")
         # A successful reply has a body only if there is a warning.
         reply = await self._commands.carry_out(NameAdd(container, name, addresses, int(ttl), ports, texts))
         return reply if reply.text else web.Response(status=204)
 
     async def _set_names(self, request: web.Request) -> web.Response:
         """Replace the DNS names of a container's interfaces, keeping those that were added manually."""
-        names = tuple(str(name) for name in (await request.post()).getall("name", []))
+        names = (await read_form(request)).values("name")
         return await self._commands.carry_out(SetNames(request.match_info["container"], names), empty=True)
 
     async def _remove(self, request: web.Request) -> web.Response:

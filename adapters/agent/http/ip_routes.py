@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands
+from adapters.agent.http.form import read_form
 from adapters.agent.http.report import idle_json
 from adapters.agent.part import AgentPart, Audience, Handler, Route, Row, routes_for
 from adapters.agent.status_reader import StatusReader
@@ -102,8 +103,8 @@ class IpRoutes(AgentPart):
         return handle
 
     async def _set_docker_state(self, request: web.Request) -> web.Response:
-        form = await request.post()
-        command = SetDockerState(form.get("answering") == "true", tuple(str(form.get("named", "")).split()))
+        form = await read_form(request)
+        command = SetDockerState(form.value("answering") == "true", tuple(form.value("named").split()))
         return await self._commands.carry_out(command, empty=True)
 
     async def _look_up_saved_settings(self, request: web.Request) -> web.Response:
@@ -112,7 +113,7 @@ class IpRoutes(AgentPart):
         )
 
     async def _restore_names(self, request: web.Request) -> web.Response:
-        addresses = tuple(str(address) for address in (await request.post()).getall("address", []))
+        addresses = (await read_form(request)).values("address")
         return await self._commands.carry_out(RestoreNames(request.match_info["id"], addresses), empty=True)
 
     async def _show(self, _request: web.Request) -> web.Response:

@@ -14,10 +14,9 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
-from urllib.parse import parse_qsl
 
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
@@ -27,12 +26,6 @@ from core.ordered_set import OrderedSet
 
 BODY_SIZE_MAX = 256 * 1024
 """The maximum size of a request body in bytes, unless its route allows more."""
-LIST_SIZE_MAX = 2 * 1024 * 1024
-"""The maximum size of a request that lists peers or policies: 4,096 names of maximum length."""
-FIELDS_MAX = 16_384
-"""The maximum number of request parameters. It exceeds the limits on peers and policies, whose errors are more
-specific."""
-URL_ENCODED = "application/x-www-form-urlencoded"
 PUBLIC_CONNECTIONS_MAX = 128
 """The connection limit of a listener that any local user can reach."""
 ROOT_CONNECTIONS_MAX = 4_096
@@ -53,15 +46,12 @@ LARGE_TIMEOUT_S = 120.0
 """The timeout for sending a large response: 10 MB can take this long on a slow network."""
 SOCKET_MODE = 0o600
 
-BODY_METHODS = ("POST", "PUT", "PATCH")
-"""Methods whose request bodies are read."""
-
 
 class ControlError(StartError):
     """A listener cannot be opened; the message gives the reason and the remedy."""
 
 
-class _TooLarge(web.HTTPClientError):
+class TooLarge(web.HTTPClientError):
     """Replaces aiohttp's response to a body that exceeds the limit."""
 
     status_code = 413
@@ -188,7 +178,9 @@ class HttpListener:
                 return await self._send_large(request, response, body)
             return response
         except web.HTTPRequestEntityTooLarge as error:
-            raise _TooLarge(BODY_SIZE_MAX) from error
+            raise TooLarge(BODY_SIZE_MAX) from error
+        except web.RequestPayloadError as error:
+            raise web.HTTPBadRequest(text="the request body does not match its encoding or length\n") from error
         finally:
             self._busy.remove(protocol)
             self._mark_idle(protocol, IDLE_S)
@@ -265,29 +257,3 @@ class _Rejected(asyncio.Protocol):
         head = f"HTTP/1.1 503 Service Unavailable\r\nContent-Length: {len(self._text)}\r\nConnection: close\r\n\r\n"
         transport.write(f"{head}{self._text}".encode())
         transport.close()
-
-
-async def parameters(request: web.Request, *, size_max: int = BODY_SIZE_MAX) -> dict[str, list[str]]:
-    """Return the parameters of a request as Go's `FormValue` does: those of the body come before those of the query.
-
-    Raises: web.HTTPException when the body has more than `size_max` bytes or `FIELDS_MAX` fields.
-    """
-    values: dict[str, list[str]] = {}
-    body: Iterable[tuple[str, object]] = ()
-    if request.method in BODY_METHODS and request.content_type == URL_ENCODED:
-        # aiohttp's own parser stops at 1,000 fields, and that is not configurable in all supported versions.
-        try:
-            text = (await request.clone(client_max_size=size_max).read()).decode(errors="replace").rstrip()
-        except web.HTTPRequestEntityTooLarge as error:
-            raise _TooLarge(size_max) from error
-        if text.count("&") >= FIELDS_MAX:
-            why = f"the request has more than {FIELDS_MAX} parameters; send them in several requests\n"
-            raise web.HTTPBadRequest(text=why)
-        body = parse_qsl(text, keep_blank_values=True)
-    elif request.method in BODY_METHODS:
-        body = (await request.post()).items()
-    for name, value in (*body, *request.query.items()):
-        # Ignore file uploads.
-        if isinstance(value, str):
-            values.setdefault(name, []).append(value)
-    return values

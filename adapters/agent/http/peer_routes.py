@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands, answer
-from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
+from adapters.agent.http.form import LIST_SIZE_MAX, read_form
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.join_token import MISPLACED, resembles_token
@@ -47,13 +47,13 @@ class PeerRoutes(AgentPart):
         )
 
     async def _connect(self, request: web.Request) -> web.Response:
-        form = await parameters(request, size_max=LIST_SIZE_MAX)
-        errors = await _check_targets(_without_tokens(form.get("peer", [])))
+        form = await read_form(request, size_max=LIST_SIZE_MAX)
+        errors = await _check_targets(_without_tokens(form.values("peer")))
         problems, valid = (
             [reason for reason in errors.values() if reason],
             tuple(peer for peer in errors if not errors[peer]),
         )
-        replace = form.get("replace", [""])[0] == "true"
+        replace = form.value("replace") == "true"
         if valid or replace:
             reply = await self._requests.command(Connect(valid, replace))
             if isinstance(reply, Refusal):
@@ -61,8 +61,8 @@ class PeerRoutes(AgentPart):
         return web.Response(status=400, text="\n".join(problems) + "\n") if problems else web.Response()
 
     async def _forget(self, request: web.Request) -> web.Response:
-        peers = (await parameters(request, size_max=LIST_SIZE_MAX)).get("peer", [])
-        reply = await self._requests.command(Forget(tuple(_without_tokens(peers))))
+        peers = (await read_form(request, size_max=LIST_SIZE_MAX)).values("peer")
+        reply = await self._requests.command(Forget(_without_tokens(peers)))
         return web.Response(status=400, text=f"{reply.why}\n") if isinstance(reply, Refusal) else web.Response()
 
     async def _prime(self, _request: web.Request) -> web.Response:
@@ -74,7 +74,7 @@ class PeerRoutes(AgentPart):
 
     async def _remove_peers(self, request: web.Request) -> web.Response:
         """Remove a peer, together with those named in `also`. With `force=true`, do not wait for all other peers."""
-        names = tuple(_without_tokens([request.match_info["id"], *request.query.getall("also", [])]))
+        names = _without_tokens((request.match_info["id"], *request.query.getall("also", [])))
         return answer(await self._when_caught_up(RemovePeers(names, request.query.get("force") == "true")))
 
     async def _when_caught_up(self, command: Leave | RemovePeers) -> Ok | Refusal:
@@ -89,14 +89,14 @@ class PeerRoutes(AgentPart):
         return await self._requests.command(command)
 
 
-def _without_tokens(peers: list[str]) -> list[str]:
+def _without_tokens(peers: tuple[str, ...]) -> tuple[str, ...]:
     """Return the peers. Raises: HTTPBadRequest for a token, which must reach neither the status nor a recording."""
     if any(map(resembles_token, peers)):
         raise web.HTTPBadRequest(text=f"{MISPLACED}\n")
     return peers
 
 
-async def _check_targets(targets: list[str]) -> dict[str, str]:
+async def _check_targets(targets: tuple[str, ...]) -> dict[str, str]:
     """Return for each target, in order, why it can never be dialled; empty when it can."""
     problems = dict.fromkeys(targets, "")
     unchecked = iter(tuple(problems))

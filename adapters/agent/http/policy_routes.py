@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from urllib.parse import parse_qs
 
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands
-from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
+from adapters.agent.http.form import LIST_SIZE_MAX, read_form
 from adapters.agent.http.policy_text import policies_json, policies_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
@@ -61,17 +60,15 @@ class PolicyRoutes(AgentPart):
         return await self._commands.carry_out(PolicyDropsExplain(drops))
 
     async def _apply(self, request: web.Request) -> web.Response:
-        try:
-            body = await request.clone(client_max_size=FORM_SIZE_MAX).read()
-            form = parse_qs(body.decode(errors="replace"), max_num_fields=POLICIES_MAX + 1)
-        except (web.HTTPRequestEntityTooLarge, ValueError):
+        form = await read_form(request, size_max=FORM_SIZE_MAX)
+        if len(form.values("document")) > POLICIES_MAX:
             why = f"the request exceeds the limit of {POLICIES_MAX} policies or {STREAM_SIZE_MAX} bytes; apply fewer"
             return web.Response(status=413, text=f"{why}\n")
-        command = PolicySet(tuple(form.get("document", ())), form.get("author", [""])[0])
+        command = PolicySet(form.values("document"), form.value("author"))
         # Success is 204, unless the client asks for a line about each unchanged policy.
         return await self._commands.carry_out(command, empty=request.query.get("verbose") != "true")
 
     async def _remove(self, request: web.Request) -> web.Response:
-        form = await parameters(request, size_max=LIST_SIZE_MAX)
-        command = PolicyRemove(tuple(form.get("name", ())), form.get("author", [""])[0])
+        form = await read_form(request, size_max=LIST_SIZE_MAX)
+        command = PolicyRemove(form.values("name"), form.value("author"))
         return await self._commands.carry_out(command, empty=True)

@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands
-from adapters.agent.http.listener import parameters
+from adapters.agent.http.form import read_form
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.mesh.identity import Identity
 from adapters.agent.part import AgentPart, Audience, Route, StartError, routes_for
@@ -144,21 +144,21 @@ class NetworkLock(AgentPart):
         return await self._execute(CancelInvitation(request.match_info["id"]))
 
     async def _invite(self, request: web.Request) -> web.Response:
-        form, invitation = await parameters(request), request.match_info["id"]
-        lifetime = form.get("lifetime-ms", [""])[0]
+        form, invitation = await read_form(request), request.match_info["id"]
+        lifetime = form.value("lifetime-ms")
         is_valid = re.fullmatch("[0-9a-f]{32}", invitation) and re.fullmatch("[1-9][0-9]{0,15}", lifetime)
         if not is_valid or int(lifetime) > LIFETIME_MAX_MS:
             raise web.HTTPBadRequest(text=f"expected an ID of 32 hex digits, and lifetime-ms up to {LIFETIME_MAX_MS}\n")
-        return await self._execute(CreateInvitation(invitation, form.get("reusable") == ["true"], int(lifetime)))
+        return await self._execute(CreateInvitation(invitation, form.value("reusable") == "true", int(lifetime)))
 
     async def _revoke(self, request: web.Request) -> web.Response:
-        form = await parameters(request)
-        keeps, force = (form.get(name) == ["true"] for name in ("keep-invitation", "force"))
-        return await self._execute(RevokeHost(form.get("host", [""])[0], keeps, force))
+        form = await read_form(request)
+        keeps, force = (form.value(name) == "true" for name in ("keep-invitation", "force"))
+        return await self._execute(RevokeHost(form.value("host"), keeps, force))
 
     async def _acknowledge(self, request: web.Request) -> web.Response:
-        form = await parameters(request)
-        return await self._execute(RevokeHost(form.get("host", [""])[0], acknowledges=True))
+        form = await read_form(request)
+        return await self._execute(RevokeHost(form.value("host"), acknowledges=True))
 
     async def _execute(self, command: LockCommand) -> web.Response:
         """Execute a command once the agent has caught up with its peers. After a timeout, the replica refuses it."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from aiohttp import web
 
 from adapters.agent.dns.relays import Relays
+from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
 from adapters.agent.runtimes.docker.declaration_files import watch_declarations
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
@@ -92,9 +93,11 @@ class DockerContainers(AgentPart):
 
     async def _join(self, request: web.Request) -> web.Response:
         """Respond once the container has its names and policies, as far as it is identified, and its DNS relay."""
-        form = await request.post()
-        fields = {name: str(form.get(name, "")) for name in Join._fields if name not in ("wants_relay", "is_named")}
-        join = Join(**fields, wants_relay=form.get("wants_relay") == "True", is_named=form.get("is_named") == "True")
+        form = await read_form(request)
+        fields = {name: form.value(name) for name in Join._fields if name not in ("wants_relay", "is_named")}
+        join = Join(
+            **fields, wants_relay=form.value("wants_relay") == "True", is_named=form.value("is_named") == "True"
+        )
         if not all(map(DOCKER_ID.fullmatch, (join.endpoint, join.container or join.endpoint))):
             return web.Response(status=400, text="the ID of the container or endpoint is malformed\n")
         if self._watcher is not None:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.http.listener import FIELDS_MAX
+from adapters.agent.http.form import FIELDS_MAX
 from adapters.shared.agent_client import AgentError, send_request
 from core.config import TARGETS_MAX
 from core.events import Command, CommandReceived, Connect, Forget, PolicyRemove
