@@ -111,6 +111,7 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
+    from adapters.command.compose.host_directory import warn_of_placed_projects
     from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
     from adapters.shared.options.docker_plugin import PluginOptions
@@ -128,6 +129,7 @@ def reset(args: list[str]) -> int:
     if pid is None and has_journal and not is_forced:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
+    warn_of_placed_projects()
     _remind_of_shells()
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
