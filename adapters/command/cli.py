@@ -20,6 +20,7 @@ from adapters.command.table import COMMANDS, IN_AGENT, Trait
 from adapters.shared.command_line import (
     AGENT,
     Failure,
+    end_with_reader,
     ensure_root,
     exec_program,
     is_terminal,
@@ -95,6 +96,8 @@ def _dispatch(verb: str, args: list[str]) -> int:
         parsed = Arguments(verb, args)
         parsed.expect()
         return exec_program(AGENT, (verb, *parsed.options))
+    if args and args[0] in command.streams:
+        end_with_reader()
     hint = None
     if Trait.HINT in command.traits or (Trait.HINT_AT_TERMINAL in command.traits and is_terminal()):
         from adapters.command.hints import hint_for

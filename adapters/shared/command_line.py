@@ -10,22 +10,47 @@ import io
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn, TextIO
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
 
 COMMAND, AGENT = "adapters.command.cli", "adapters.agent"
 """The entry modules of the two programs."""
-EXIT_INTERRUPTED = 130
+EXIT_INTERRUPTED, EXIT_BROKEN_PIPE = 130, 141
+"""The statuses that a shell reports for SIGINT and SIGPIPE."""
 
 
 class Failure(Exception):
     """An error that is printed before the command exits with status 1."""
 
 
+class _ReaderGone(BaseException):
+    """Ends a command whose progress nobody reads any more."""
+
+
+class _Output(io.FileIO):
+    """Standard output or error, which discards what is written after its reader has exited, as `head` does."""
+
+    ends_command = False
+
+    def write(self, data: ReadableBuffer) -> int:
+        try:
+            return super().write(data)
+        except (BrokenPipeError, ConnectionResetError) as error:
+            if self.ends_command:
+                self.ends_command = False
+                raise _ReaderGone from error
+            return memoryview(data).nbytes
+
+
 def run_program(action: Callable[[], int]) -> int:
     """Run a command's main function; return the exit status.
 
-    Output is UTF-8 with LF line endings. A broken pipe or a full disk causes no traceback.
+    Output is UTF-8 with LF line endings. A closed pipe neither interrupts the command nor changes its status, and a
+    full disk causes no traceback.
     """
+    sys.stdout, sys.stderr = _surviving_its_reader(sys.stdout), _surviving_its_reader(sys.stderr)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             # Scripts get the same bytes in every locale.
@@ -34,10 +59,8 @@ def run_program(action: Callable[[], int]) -> int:
         status = action()
         if sys.stdout is not None:
             sys.stdout.flush()
-    except BrokenPipeError:
-        # The reader has exited, as `head` does.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-        return 0
+    except _ReaderGone:
+        return EXIT_BROKEN_PIPE
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED
     except PermissionError as error:
@@ -54,6 +77,13 @@ def run_program(action: Callable[[], int]) -> int:
         print(f"weave: {error.filename or 'standard output'}: no space left", file=sys.stderr)
         return 1
     return status
+
+
+def end_with_reader() -> None:
+    """Let this command end with `EXIT_BROKEN_PIPE` once it writes to a standard error that has no reader."""
+    output = getattr(getattr(sys.stderr, "buffer", None), "raw", None)
+    if isinstance(output, _Output):
+        output.ends_command = True
 
 
 def exec_program(module: str, args: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
@@ -114,3 +144,12 @@ def ensure_root() -> None:
 def protect_files() -> None:
     """Make new files writable only by their owner, whatever the umask, because root trusts their content."""
     os.umask(os.umask(0o022) | 0o022)
+
+
+def _surviving_its_reader(stream: TextIO) -> TextIO:
+    """Return a replacement for a standard stream of this process. One that is closed or redirected in Python stays."""
+    if not isinstance(stream, io.TextIOWrapper) or stream not in (sys.__stdout__, sys.__stderr__):
+        return stream
+    stream.flush()
+    buffer = io.BufferedWriter(_Output(stream.fileno(), "w", closefd=False))
+    return io.TextIOWrapper(buffer, "utf-8", line_buffering=stream.line_buffering or stream.write_through)

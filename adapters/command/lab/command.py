@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import signal
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
@@ -87,6 +88,8 @@ def _exec(parsed: argparse.Namespace) -> int:
     namespace = find_host(_only_lab(parsed.lab), parsed.host)
     requested = parsed.command[1:] if parsed.command[:1] == ["--"] else parsed.command
     args = command(namespace, tuple(requested) or (os.environ.get("SHELL", "/bin/sh"),))
+    # Python ignores this signal. A program that inherits that, such as ping, would outlive the reader of its output.
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
         os.execvpe(args[0], args, environment(namespace))
     except FileNotFoundError:
