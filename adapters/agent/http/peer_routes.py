@@ -49,15 +49,17 @@ class PeerRoutes(AgentPart):
     async def _connect(self, request: web.Request) -> web.Response:
         form = await read_form(request, size_max=LIST_SIZE_MAX)
         errors = await _check_targets(_without_tokens(form.values("peer")))
-        problems, valid = (
-            [reason for reason in errors.values() if reason],
-            tuple(peer for peer in errors if not errors[peer]),
-        )
+        problems = [reason for reason in errors.values() if reason]
+        valid = tuple(peer for peer, reason in errors.items() if not reason)
         replace = form.value("replace") == "true"
-        if valid or replace:
+        if replace and problems:
+            problems.append("the targets were not changed")
+        elif valid or replace:
             reply = await self._requests.command(Connect(valid, replace))
             if isinstance(reply, Refusal):
                 problems.append(reply.why)
+            elif problems:
+                problems.append(f"the other peers were added: {', '.join(valid)}")
         return web.Response(status=400, text="\n".join(problems) + "\n") if problems else web.Response()
 
     async def _forget(self, request: web.Request) -> web.Response:

@@ -23,7 +23,8 @@ def test_connect_rejects_an_invalid_hostname_and_dials_the_other_peers(tmp_path:
 
     async def scenario(_backend: FakeBackend, get: Get) -> None:
         status, text = await get(str(tmp_path / "control.sock"), f"POST /connect?peer={name}&peer=127.0.0.1")
-        assert (status, text) == (400, f'cannot find peer "{name}": not a valid host name\n')
+        assert status == 400
+        assert text == f'cannot find peer "{name}": not a valid host name\nthe other peers were added: 127.0.0.1\n'
 
     (event,) = with_server(tmp_path, (), scenario)
     assert event == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))
