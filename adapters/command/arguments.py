@@ -23,6 +23,7 @@ class Arguments:
         self.options: dict[str, list[str]] = {}
         """The values of each option that was passed, by its last name in the table. A flag has none."""
         known, remaining = _options_of(command), iter(words)
+        may_be_empty = COMMANDS[command.split()[0]].may_be_empty
         for word in remaining:
             if not word.startswith("-") or word == "-":
                 self.operands.append(word)
@@ -36,6 +37,8 @@ class Arguments:
                 value = inline if equals else next(remaining, None)
                 if value is None:
                     raise self.error(f"{spelling} requires a value: {spelling} {placeholder}")
+                if not value and name not in may_be_empty:
+                    raise self.error(f"the value of {spelling} is empty")
                 values.append(value)
             elif equals:
                 raise self.error(f"{spelling} takes no value")

@@ -106,8 +106,6 @@ def _lookup_args(args: list[str]) -> tuple[str, str, float | None]:
     """Return the name, the Compose project or an empty string, and, with `--wait`, the timeout in seconds."""
     parsed = Arguments("dns-lookup", args)
     project, timeout = parsed.value("--project"), parsed.value("--timeout")
-    if project == "":
-        raise parsed.error("--project needs the name of a Compose project")
     timeout_s = WAIT_S if parsed.has("--wait") else None
     if timeout is not None:
         if timeout_s is None:

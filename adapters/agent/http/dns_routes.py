@@ -115,10 +115,12 @@ class NameRoutes(AgentPart):
 
     async def _remove(self, request: web.Request) -> web.Response:
         """Remove DNS records. With `remark=true`, the response has a body if there were none."""
-        parameter = request.match_info.get
+        form, parameter = await read_form(request), request.match_info.get
+        if "" in form.values("fqdn"):
+            return web.Response(status=400, text="fqdn is empty; to remove all names, leave it out\n")
         address = parameter("ip", "")
-        command = NameRemove(parameter("container", ""), request.query.get("fqdn", ""), (address,) if address else ())
-        return await self._commands.carry_out(command, empty=request.query.get("remark") != "true")
+        command = NameRemove(parameter("container", ""), form.value("fqdn"), (address,) if address else ())
+        return await self._commands.carry_out(command, empty=form.value("remark") != "true")
 
 
 def _names_json(status: Status) -> str:

@@ -14,8 +14,8 @@ pytestmark = pytest.mark.usefixtures("no_agent_or_docker")
 
 
 def test_options_may_stand_anywhere_and_values_may_look_like_options() -> None:
-    parsed = Arguments("dns-add", ["--txt", "--ttl", "web", "--txt=a=b", "-h", "", "-"])
-    assert (parsed.operands, parsed.options) == (["web", "-"], {"--txt": ["--ttl", "a=b"], "-h": [""]})
+    parsed = Arguments("dns-add", ["--txt", "--ttl", "web", "--txt=a=b", "--txt", "", "-"])
+    assert (parsed.operands, parsed.options) == (["web", "-"], {"--txt": ["--ttl", "a=b", ""]})
 
 
 def test_both_spellings_of_an_option_have_one_name() -> None:
@@ -35,6 +35,7 @@ def test_both_spellings_of_an_option_have_one_name() -> None:
         ("attach web db", "attach: unexpected argument 'db'"),
         ("connect", "connect: <peer> is missing"),
         ("connect a --replace", "connect: --replace must come before the peers"),
+        ("dns-remove web -h=", "dns-remove: the value of -h is empty"),
         ("dns-add -h a", "dns-add: <container> or <ip> is missing"),
         ("dns-add 10.0.0.1 -h a -h b", "dns-add: -h can be used only once"),
         ("dns-add web 10.0.0.1", "dns-add: unexpected argument '10.0.0.1'"),
