@@ -10,8 +10,8 @@ import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from adapters.shared.agent_client import AgentError, query, send_request
-from adapters.shared.command_line import Failure
+from adapters.shared.agent_client import OUTCOME_UNKNOWN, AgentError, query, send_request
+from adapters.shared.command_line import Failure, print_stderr
 from core.defaults import CONTROL_SOCKET, ENDPOINT, RUNTIME_DIRECTORY
 
 if TYPE_CHECKING:
@@ -58,6 +58,28 @@ def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None =
         return send_request_raw(method, path, form)
     except AgentError as error:
         raise Failure(str(error)) from error
+    except KeyboardInterrupt:
+        if method != "GET":
+            print_stderr(f"Interrupted. {OUTCOME_UNKNOWN}")
+        raise
+
+
+def delete_each(paths: Mapping[str, str]) -> list[str]:
+    """Delete several things, given the path for each one's name; return the responses.
+
+    A failure does not stop the others. Raises: Failure, which also names those that have succeeded.
+    """
+    responses, problems = {}, []
+    for name, path in paths.items():
+        try:
+            responses[name] = request_or_fail("DELETE", path)
+        except Failure as error:
+            problems.append(str(error))
+    if problems and responses:
+        problems.append(f"the command succeeded only for: {', '.join(responses)}")
+    if problems:
+        raise Failure("\n".join(dict.fromkeys(problems)))
+    return list(responses.values())
 
 
 def send_request_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:

@@ -18,6 +18,7 @@ from adapters.command.common import (
     Container,
     container_of,
     control_socket,
+    delete_each,
     docker_endpoints,
     request_or_fail,
 )
@@ -62,8 +63,9 @@ def remove(args: list[str]) -> str:
     addresses, named = _subject(parsed)
     container = EXTERN if named is None else container_of(named, must_exist=False).name
     query = urlencode([*([] if name is None else [("fqdn", name)]), ("remark", "true")])
-    parts = [f"/{quoted(address)}" for address in addresses] or [""]
-    hints = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
+    path = f"/name/{quoted(container)}"
+    by_address = {address: f"{path}/{quoted(address)}?{query}" for address in addresses}
+    hints = delete_each(by_address or {container: f"{path}?{query}"})
     if all(hints):
         # Scripts remove names defensively, so a missing name is not an error.
         print(hints[0], file=sys.stderr)

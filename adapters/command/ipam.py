@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.arguments import Arguments, subcommand
-from adapters.command.common import docker_state, request_or_fail
+from adapters.command.common import delete_each, docker_state, request_or_fail
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import DOCKER_ID
@@ -57,7 +57,7 @@ def gc(args: list[str]) -> str:
     unknown = [name for name in named if not any(entry["Ident"] == name for entry in idle)]
     if unknown:
         raise Failure(f"{', '.join(unknown)}: no unused addresses; 'weave ipam gc --dry-run' lists their holders")
-    lines = []
+    lines, to_free = [], {}
     for entry in idle:
         ident = entry["Ident"]
         if named and ident not in named:
@@ -67,8 +67,9 @@ def gc(args: list[str]) -> str:
         if verdict.is_gone:
             outcome = "would be freed" if is_dry else "freed"
             if not is_dry:
-                request_or_fail("DELETE", f"/ipam/idle/{quoted(ident)}")
+                to_free[ident] = f"/ipam/idle/{quoted(ident)}"
         lines.append(f"{ident} {' '.join(entry['CIDRs'])} {outcome}: {verdict.why}{_name_suffix(ident)}\n")
+    delete_each(to_free)
     return "".join(lines)
 
 

@@ -133,14 +133,18 @@ def reset(args: list[str]) -> int:
     _remind_of_shells()
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
-    if pid is None:
-        _warn_of_attached(agent_process.last_options(runtime))
-    elif (plugin := settings.of(PluginOptions)) is not None:
-        release_networks(plugin)
-    if not container.end(runtime) and pid is not None:
-        request_best_effort("POST", "/stop")
-        agent_process.end(pid)
-    systemd.leave(os.environ)
+    try:
+        if pid is None:
+            _warn_of_attached(agent_process.last_options(runtime))
+        elif (plugin := settings.of(PluginOptions)) is not None:
+            release_networks(plugin)
+        if not container.end(runtime) and pid is not None:
+            request_best_effort("POST", "/stop")
+            agent_process.end(pid)
+        systemd.leave(os.environ)
+    except (Failure, KeyboardInterrupt):
+        warn("this host is only partly reset; complete that with 'weave reset --force'")
+        raise
     return exec_program(AGENT, ("reset",))
 
 

@@ -32,6 +32,9 @@ RESTART_WAIT_S = 15.0
 ROUTE_SIZE_MAX = 8_000
 """The maximum size of an encoded path with its query. The agent closes the connection after 8,190 bytes of a line."""
 FORM = "application/x-www-form-urlencoded"
+OUTCOME_UNKNOWN = (
+    "The change may have taken effect, wholly or in part; check with 'weave status', or repeat the command."
+)
 
 
 class AgentError(RequestError):
@@ -151,8 +154,11 @@ def _request_once(
         raise PermissionDenied(f"weave must be run as 'root': {path} is for root only") from error
     except OSError as error:
         if not os.path.exists(path) or isinstance(error, ConnectionRefusedError) or _has_exited(path, error):
-            raise NotRunning("weave is not running. Have you launched it?") from error
-        raise NotRunning(f"cannot reach the weave agent at {path}: {error}") from error
+            why = "weave is not running. Have you launched it?"
+        else:
+            why = f"cannot reach the weave agent at {path}: {error}"
+        was_sent = isinstance(error, ConnectionError | TimeoutError) and not isinstance(error, ConnectionRefusedError)
+        raise NotRunning(f"{why}\n{OUTCOME_UNKNOWN}" if was_sent and method != "GET" else why) from error
 
 
 class Agent:

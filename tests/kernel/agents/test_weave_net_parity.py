@@ -161,7 +161,10 @@ def test_http_responses_have_weave_nets_status_codes_and_bodies(lab: Lab) -> Non
     assert responses[11:14] == [(200, ""), (204, ""), (204, "")]
     assert [entry["Hostname"] for entry in json.loads(responses[14][1])] == ["web.weave.local."]
     assert responses[15:17] == [(204, ""), (200, "")]
-    assert responses[17] == (400, 'invalid peer name "a:b:c", should be host[:port]\n')
+    assert responses[17] == (
+        400,
+        'invalid peer name "a:b:c", should be host[:port]\nthe other peers were added: 192.0.2.2\n',
+    )
     assert responses[18][1].split() == ["192.0.2.1", "192.0.2.2"], "the valid peers must still be added"
     assert responses[19:21] == [(200, ""), (200, "\n")]
     assert responses[21:] == [(200, "10.32.0.0/12"), (400, "error: must supply one format parameter\n")]

@@ -100,8 +100,8 @@ def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest
             raise Failure("there is no service 'gone'")
         return ""
 
-    monkeypatch.setattr(services, "request_or_fail", send_request)
-    with pytest.raises(Failure, match="there is no service 'gone'"):
+    monkeypatch.setattr("adapters.command.common.request_or_fail", send_request)
+    with pytest.raises(Failure, match="there is no service 'gone'\nthe command succeeded only for: web, db"):
         service(["rm", "web", "gone", "db"])
     assert requests == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]
 
@@ -164,5 +164,5 @@ def test_named_network_keeps_the_name_of_a_local_container(
 
 
 def test_empty_network_is_not_taken_for_weave() -> None:
-    with pytest.raises(UsageError, match="--network needs the name"):
+    with pytest.raises(UsageError, match="the value of --network is empty"):
         service(["export", "shop", "80", "--network", ""])

@@ -82,3 +82,13 @@ def test_error_and_malformed_responses_raise_specific_exceptions(
 def test_missing_control_socket_suggests_launching_the_agent(tmp_path: Path) -> None:
     with pytest.raises(NotRunning, match="Have you launched it"):
         send_request(tmp_path / "control.sock", "GET", "/status")
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_a_change_without_a_response_has_an_unknown_outcome(tmp_path: Path, method: str) -> None:
+    with pytest.raises(NotRunning) as unsent:
+        send_request(tmp_path / "control.sock", method, "/policies")
+    assert "may have taken effect" not in str(unsent.value)
+    with pytest.raises(NotRunning) as unanswered:
+        query_fake_agent(tmp_path, b"", method, "/policies")
+    assert ("may have taken effect" in str(unanswered.value)) == (method == "POST")
