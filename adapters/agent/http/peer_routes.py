@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from aiohttp import web
 
@@ -17,7 +17,6 @@ from adapters.shared.join_token import MISPLACED, resembles_token
 from adapters.shared.peer_address import parse_target
 from core.effects import Ok, Refusal
 from core.events import Connect, Forget, Leave, Prime, RemovePeers
-from core.ipam.allocation.pending_allocations import CATCHING_UP
 
 RESOLVE_TIMEOUT_S = 5.0
 LOOKUPS_MAX = 4
@@ -29,7 +28,8 @@ CATCH_UP_TIMEOUT_S = 30.0
 class PeerRoutes(AgentPart):
     """The handlers of `/connect`, `/forget`, `/ring` and `/peer`."""
 
-    def __init__(self, requests: Requests) -> None:
+    def __init__(self, requests: Requests, is_catching_up: Callable[[], bool]) -> None:
+        self._is_catching_up = is_catching_up
         self._requests = requests
         self._commands = Commands(requests)
 
@@ -82,12 +82,10 @@ class PeerRoutes(AgentPart):
     async def _when_caught_up(self, command: Leave | RemovePeers) -> Ok | Refusal:
         """Execute a command that the agent rejects until it has caught up with its peers, waiting for that if
         needed."""
-        reply = await self._requests.command(command)
-        if not isinstance(reply, Refusal) or CATCHING_UP.why not in reply.why:
-            return reply
-        # After a timeout, the second attempt reports the reason.
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._requests.command(Prime()), CATCH_UP_TIMEOUT_S)
+        if self._is_catching_up():
+            # After a timeout, the command's refusal reports the reason.
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._requests.command(Prime()), CATCH_UP_TIMEOUT_S)
         return await self._requests.command(command)
 
 

@@ -108,7 +108,7 @@ def user_facing_parts(
         StatusRoutes(status, kernel),
         HealthRoutes(status),
         history,
-        PeerRoutes(requests),
+        PeerRoutes(requests, replica.allocator.is_catching_up),
         AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
         IpRoutes(settings, status, commands),
         AddressRoutes(replica),
