@@ -17,10 +17,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from adapters.shared.join_token import FORM, resembles_token
+from adapters.shared.options.go_flags import LaunchArguments
+from adapters.shared.password_mistakes import password_warning
 
 FILE = Path("/etc/default/weave")
 ARGUMENTS, JOIN = "WEAVE_ARGS", "WEAVE_JOIN"
-SECRETS = ("WEAVE_PASSWORD", "WEAVE_OLD_PASSWORD", JOIN)
+PASSWORD_VARIABLES, PASSWORD_OPTIONS = ("WEAVE_PASSWORD", "WEAVE_OLD_PASSWORD"), ("--password", "--old-password")
+SECRETS = (*PASSWORD_VARIABLES, JOIN)
 
 _QUOTED = r"""'[^']*'?|"(?:[^"\\]|\\[\s\S])*"?"""
 _ASSIGNMENT = re.compile(
@@ -82,6 +85,14 @@ class Defaults:
         if any(_is_damaged_token(arg) for before, arg in pairs if "-password" not in f"{before} {arg}"):
             problems.append(f"{FILE}: the token in {ARGUMENTS} is incomplete or has other characters around it")
         return problems
+
+    def warnings(self) -> list[str]:
+        """Return a message for each likely mistake with which the agent still starts. None of them quotes a value."""
+        variables, arguments = self.variables, LaunchArguments.parse(self.arguments, PASSWORD_OPTIONS)
+        passwords = {name: variables.get(name) for name in PASSWORD_VARIABLES}
+        passwords |= {option: arguments.value(option) for option in PASSWORD_OPTIONS}
+        warnings = [password_warning(f"{FILE}: the password in {name}", text or "") for name, text in passwords.items()]
+        return [warning for warning in (self.permission_warning(), *warnings) if warning]
 
     def permission_warning(self) -> str:
         """Return a warning if other users can read a password in the file; otherwise an empty string."""

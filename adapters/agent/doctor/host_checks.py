@@ -81,7 +81,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
         yield check_pod_network(Path(install.NETWORKS))
-    if warning := etc_default_weave.read().permission_warning():
+    for warning in etc_default_weave.read().warnings():
         yield Finding(WARNING, "configuration", warning, kind=Problem.CONFIGURATION)
     yield from _dns(settings)
     yield _clock()

@@ -16,6 +16,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.join_token import FORM, resembles_token
 from adapters.shared.options.go_flags import Argument
 from adapters.shared.options.settings import launch_arguments
+from adapters.shared.password_mistakes import CONSEQUENCE, password_warning
 
 SIZE_MAX = 16_384
 REST_OF_ADDRESS = re.compile(r"\n[ \t]*[\w.:%\]][\w.:%\]-]*['\"]?(?:[ \t]*(?:\n|$)|[ \t]+--)", re.ASCII)
@@ -39,16 +40,9 @@ def read_password(option: str, path: str, *, may_be_token: bool) -> Secret:
     tokens = _tokens_in(text)
     if may_be_token and len(tokens) == 1:
         return Secret(tokens[0])
-    # Stripping them would lock out the hosts that already have this password.
-    consequence = "hosts with another form of the password will reject this one"
     if "\n" in text:
-        return Secret(text, f"{option}: {path} has several lines, which are all part of the password; {consequence}")
-    if text != text.strip():
-        return Secret(text, f"{option}: the password in {path} begins or ends with a space or tab; {consequence}")
-    if not text.isprintable():
-        invisible = "an invisible character, such as a no-break space or a terminal's colour code"
-        return Secret(text, f"{option}: the password in {path} contains {invisible}; {consequence}")
-    return Secret(text)
+        return Secret(text, f"{option}: {path} has several lines, which are all part of the password; {CONSEQUENCE}")
+    return Secret(text, password_warning(f"{option}: the password in {path}", text))
 
 
 def read_join_command(option: str, path: str) -> Secret:

@@ -31,6 +31,8 @@ from adapters.shared.password import (
     to_pipe,
 )
 from adapters.shared.password import OPTION as PASSWORD
+from adapters.shared.password import VARIABLE as PASSWORD_VARIABLE
+from adapters.shared.password_mistakes import accent_warning
 from adapters.shared.peer_address import parse_target
 from core.defaults import NETWORK_RANGE, PORT
 
@@ -72,12 +74,14 @@ def expanded(
 
     `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token,
     and passes its invitation in a pipe (see `take_invitation`). `with_options` passes on the options in a join file.
-    `warn` gets the likely mistakes in files. Raises: Failure.
+    `warn` gets the likely mistakes in passwords and files. Raises: Failure.
     """
     token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    arguments = _with_files_read(LaunchArguments.parse(args, SECRET_OPTIONS), warn, with_options=with_options)
+    typed = LaunchArguments.parse(args, SECRET_OPTIONS)
+    _warn_of_accents(typed, env, warn)
+    arguments = _with_files_read(typed, warn, with_options=with_options)
     explicit, rest = _take(arguments, is_strict=is_strict)
     if explicit is None and token is not None and not token.strip():
         if is_strict:
@@ -144,6 +148,14 @@ def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.envir
         del shared[NETWORK_RANGE_OPTION]
     options = (f"{name}={value}" for name, value in shared.items() if value is not None)
     return shlex.join(("weave", "launch", *(word for word in options if word != OBSERVER), OPTION, token))
+
+
+def _warn_of_accents(args: LaunchArguments, env: Mapping[str, str], warn: Callable[[str], object]) -> None:
+    passwords = {option: args.value(option) for option in (PASSWORD, OLD_OPTION)}
+    passwords |= {variable: env.get(variable) for variable in (PASSWORD_VARIABLE, OLD_VARIABLE)}
+    for source, password in passwords.items():
+        if warning := accent_warning(f"the password in {source}", password or ""):
+            warn(warning)
 
 
 def _with_files_read(args: LaunchArguments, warn: Callable[[str], object], *, with_options: bool) -> Iterator[Argument]:

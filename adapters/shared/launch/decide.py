@@ -116,8 +116,8 @@ def _for_launch(inputs: Inputs, decision: Decision) -> Decision | Refusal:
     if unit is not None and unit.defaults.has_password and not decision.uses_unit:
         text = f"the password in {etc_default_weave.FILE} is not used with {NO_RESTART} or {CONTAINER}"
         decision = replace(decision, warnings=(*decision.warnings, text))
-    if unit is not None and (warning := unit.defaults.permission_warning()):
-        decision = replace(decision, warnings=(*decision.warnings, warning))
+    if unit is not None:
+        decision = replace(decision, warnings=(*decision.warnings, *unit.defaults.warnings()))
     return _with_key(inputs, decision, is_by_hand=True)
 
 

@@ -35,3 +35,12 @@ def test_valid_environment_file_is_parsed_without_problems(text: str, password: 
 def test_a_trailing_comment_does_not_become_peers(value: str, expected: list[str]) -> None:
     defaults = Defaults(f"WEAVE_ARGS={value}\n")
     assert defaults.without_comment(defaults.arguments, ("--nickname", "--port")) == expected
+
+
+@pytest.mark.parametrize("line", ["WEAVE_PASSWORD={}", "WEAVE_OLD_PASSWORD='{}'", 'WEAVE_ARGS="--password {} host1"'])
+@pytest.mark.parametrize(("password", "cause"), [("hunter\xa02", "invisible"), ("huntere\u0301", "decomposed")])
+def test_password_that_looks_like_another_gets_a_warning(line: str, password: str, cause: str) -> None:
+    (warning,) = Defaults(line.format(password)).warnings()
+    assert cause in warning
+    assert "hunter" not in warning
+    assert Defaults(line.format("hunter\xe9")).warnings() == []

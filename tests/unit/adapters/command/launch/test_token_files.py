@@ -67,6 +67,8 @@ def warnings_of(tmp_path: Path, option: str, text: str) -> str:
         ("\tsecret", "space"),
         ("secret\nsecret\n", "several lines"),
         ("secret secret\n", ""),
+        ("secret\xe9", ""),
+        ("secrete\u0301", "decomposed"),
         ("secret\xa0secret", "invisible"),
         ("\x1b[32msecret\x1b[0m", "invisible"),
     ],
@@ -100,3 +102,9 @@ def test_options_may_continue_on_the_lines_after_the_token(tmp_path: Path, quote
     (tmp_path / "file").write_text(f"weave launch --join {quote}{TOKEN}{quote}{rest}")
     options = read_join_command("--join-file", str(tmp_path / "file")).options
     assert [(option.name, option.value) for option in options] == [("--join", TOKEN), ("--mtu", "1300")]
+
+
+def test_a_typed_password_with_a_decomposed_accent_is_kept_with_a_warning() -> None:
+    args, warnings = ["--password", "e\u0301"], list[str]()
+    assert token.expanded(args, {"WEAVE_OLD_PASSWORD": "a\u0308"}, with_peer=True, warn=warnings.append) == args
+    assert ["decomposed" in warning for warning in warnings] == [True, True]
