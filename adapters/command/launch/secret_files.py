@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -22,6 +23,11 @@ SIZE_MAX = 16_384
 REST_OF_ADDRESS = re.compile(r"\n[ \t]*[\w.:%\]][\w.:%\]-]*['\"]?(?:[ \t]*(?:\n|$)|[ \t]+--)", re.ASCII)
 """A line break, and then a single word that could continue an address."""
 COMMENT = re.compile(r"(?:^|\s)#.*")
+FIRST_OPTION = re.compile(r"(?:^\s*|\blaunch\s+)--[a-z]")
+REST_OF_VALUE = re.compile(r"""\s*([\w.:/,=][\w.:/,=-]*)['"]?(?:\s*$|\s+--|\s+['"]?weave\d-)""", re.ASCII)
+"""A line that starts with a single word, which could continue the value of an option."""
+OWN_WORD = re.compile(r"[A-Za-z][\w.,-]*|\d+(\.\d+){3}(:\d+)?")
+"""A word, a host name or an address, none of which continues a number."""
 
 
 class Secret(NamedTuple):
@@ -32,6 +38,8 @@ class Secret(NamedTuple):
     warning: str = ""
     options: tuple[Argument, ...] = ()
     """The options of the join command around a token."""
+    wrapped: tuple[str, ...] = ()
+    """The names of those options whose value seems to continue on the next line."""
 
 
 def read_password(option: str, path: str, *, may_be_token: bool) -> Secret:
@@ -58,7 +66,7 @@ def read_join_command(option: str, path: str) -> Secret:
             f"{option}: the address in {path} is read as {token.partition('@')[2]}, but seems to continue on the next "
             "line; if so, join the two lines, and correct the peer with 'weave connect --replace ADDRESS'"
         )
-    return Secret(token, warning, _options_of_command(before + token + _rest_of_command(after)))
+    return Secret(token, warning, _options_of_command(before + token + _rest_of_command(after)), _wrapped_options(text))
 
 
 def _read(option: str, path: str) -> str:
@@ -91,14 +99,40 @@ def _rest_of_command(text: str) -> str:
 
 
 def _options_of_command(text: str) -> tuple[Argument, ...]:
-    """Return the options after the last `weave launch` in a text that ends with the token's line."""
+    """Return the options of the command in a text that ends with the token's line.
+
+    The command begins after the last `weave launch`. Without those words, it begins on the first line that starts
+    with an option, or else on the token's line.
+    """
     *earlier, last = text.split("\n")
-    lines = [*(line for line in earlier if not line.lstrip().startswith("#")), last]
+    lines = [*(COMMENT.sub("", line) for line in earlier), last]
     _, *commands = re.split(r"\bweave\s+launch\s", " ".join(lines))
-    command = "".join(commands[-1:])
+    first = next((index for index, line in enumerate(lines) if FIRST_OPTION.search(line)), -1)
+    command = commands[-1] if commands else " ".join(lines[first:])
     try:
         words = shlex.split(command, comments=True)
     except ValueError:
         # The command is itself in quotation marks, as in `ssh HOST 'weave launch …'`.
         words = [word.strip("'\"") for word in command.split()]
-    return tuple(launch_arguments(words).options)
+    # Prose around the command may have dashes, which would end the options or count as unknown ones.
+    return tuple(launch_arguments([word for word in words if not re.fullmatch("-+", word)]).options)
+
+
+def _wrapped_options(text: str) -> tuple[str, ...]:
+    """Return the names of the options that end a line, if the next line seems to have the rest of their value."""
+    words, wrapped = list[str](), []
+    for line, following in pairwise(COMMENT.sub("", line) for line in text.split("\n")):
+        words += (word.lstrip("'\"") for word in line.split())
+        rest = REST_OF_VALUE.match(following)
+        if rest and line.strip():
+            last = launch_arguments(words[-2:]).items[-1]
+            if last.takes_value and not last.lacks_value and _continues(last.value, rest[1]):
+                wrapped.append(last.name)
+    return tuple(wrapped)
+
+
+def _continues(value: str, word: str) -> bool:
+    """Return whether a word could be the rest of a value, rather than a peer or the end of a letter."""
+    if value.endswith(("'", '"')) or word.istitle():
+        return False
+    return not (value[-1:].isdigit() and OWN_WORD.fullmatch(word))

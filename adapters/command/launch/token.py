@@ -173,6 +173,11 @@ def _with_files_read(args: LaunchArguments, warn: Callable[[str], object], *, wi
             warn(secret.warning)
         yield Argument(name, (name, secret.text), takes_value=True)
         for option in secret.options if with_options else ():
+            if option.name in SAME_ON_ALL_HOSTS and option.name in secret.wrapped:
+                raise Failure(
+                    f"{arg.name}: the value of {option.name} in {arg.value} seems to continue on the next line; join "
+                    "the two lines, or put an empty line between them"
+                )
             if option.name in SAME_ON_ALL_HOSTS:
                 yield Argument(FROM_JOIN_FILE, (f"{FROM_JOIN_FILE}={option.name}={option.value}",))
             elif option.name != OPTION:

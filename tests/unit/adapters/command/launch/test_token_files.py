@@ -108,3 +108,27 @@ def test_a_typed_password_with_a_decomposed_accent_is_kept_with_a_warning() -> N
     args, warnings = ["--password", "e\u0301"], list[str]()
     assert token.expanded(args, {"WEAVE_OLD_PASSWORD": "a\u0308"}, with_peer=True, warn=warnings.append) == args
     assert ["decomposed" in warning for warning in warnings] == [True, True]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "--mtu=1300 --join {}",
+        "{} --mtu 1300\nThanks",
+        "Do not use --mtu 900:\n--mtu 1300 # ours\n{}",
+        "--mtu 1300\nvps\n{}",
+    ],
+)
+def test_options_need_no_command_before_them(tmp_path: Path, text: str) -> None:
+    assert not warnings_of(tmp_path, "--join-file", text.format(TOKEN))
+    options = read_join_command("--join-file", str(tmp_path / "file")).options
+    assert [option.value for option in options if option.name == "--mtu"] == ["1300"]
+
+
+@pytest.mark.parametrize("command", ["weave launch {option} --join {token}", "weave launch --join {token} {option}"])
+@pytest.mark.parametrize("option", ["--ipalloc-range=10.9.0.0/16", "--mtu=1300", "--dns-domain=shop.example"])
+def test_a_value_that_is_wrapped_anywhere_is_refused(tmp_path: Path, command: str, option: str) -> None:
+    for cut in range(option.index("=") + 1, len(option)):
+        text = command.format(option=f"{option[:cut]}\n{option[cut:]}", token=TOKEN)
+        with pytest.raises(Failure, match="seems to continue on the next line"):
+            warnings_of(tmp_path, "--join-file", text)
