@@ -26,7 +26,6 @@ from adapters.agent.runtimes.cni.install import InstallError, plugin_directory
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net import firewall
-from core.attach.subnet_isolation import cidrs_of
 from core.effects import Refusal
 from core.events import ContainerGone
 from core.facts.keys import node_key
@@ -130,14 +129,15 @@ class Adoption(AgentPart):
             return "the API server has not listed the nodes and network policies"
         if not replica.may_remove:
             return "the agent has not synchronised with the other nodes; see 'weave status connections'"
+        # An address that another container has taken is never configured, so no particular one is awaited.
         for pod in self._state.pods:
             attachment = (pod.workload.container, pod.interface.ifname)
             record = replica.interfaces.latest(attachment)
-            is_adopted = record is not None and replica.interfaces.has_configured(attachment, record, cidrs_of(record))
+            is_adopted = record is not None and replica.interfaces.has_configured(attachment, record, ())
             if not is_adopted and self._kernel.pods.exists(pod.interface):
                 return f"pod {pod.workload.namespace}/{pod.workload.name} is not adopted; see the agent's log"
         exposed = replica.interfaces.latest(EXPOSED)
-        if exposed is None or not replica.interfaces.has_configured(EXPOSED, exposed, cidrs_of(exposed)):
+        if exposed is None or not replica.interfaces.has_configured(EXPOSED, exposed, ()):
             return "the node's own address is not adopted; see the agent's log"
         is_written = replica.reconciler.knows_policy and not policy.problem and not policy.tables.has_changed
         if policy.is_active and not (is_written and all(map(replica.reconciler.has, policy.desired_objects()))):

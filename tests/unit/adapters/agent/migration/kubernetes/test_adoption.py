@@ -13,8 +13,9 @@ from adapters.agent.kubernetes.api_client import ApiError
 from adapters.agent.migration.kubernetes import adoption, old_add_on
 from adapters.agent.migration.kubernetes.adoption import Adoption
 from adapters.agent.migration.kubernetes.state import NodeState, OldPod, load
+from core.attach.address_conflicts import AddressConflicts
 from core.effects import Refusal
-from core.events import SetWorkload
+from core.events import AttachRequested, ClusterNode, NodesListed, PoliciesListed, SetWorkload
 from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import ScriptedRequests
@@ -23,7 +24,7 @@ from tests.unit.adapters.agent.migration.kubernetes.old_pods import INTERFACE
 from tests.unit.adapters.agent.running_parts import running
 from tests.unit.adapters.shared.failing_jobs import until
 from tests.unit.core.driven import Driven
-from tests.unit.core.playbook import config
+from tests.unit.core.playbook import HIGH, config
 
 POD = OldPod(INTERFACE, SetWorkload("abc123", "shop", "web", "uid-web"))
 
@@ -31,10 +32,11 @@ POD = OldPod(INTERFACE, SetWorkload("abc123", "shop", "web", "uid-web"))
 class Node:
     """A fake cluster and kernel, which record the steps that have succeeded. The first `failures` reports fail."""
 
-    def __init__(self, directory: Path, state: NodeState, *replies: Refusal) -> None:
+    def __init__(self, directory: Path, state: NodeState, *replies: Refusal, is_node: bool = False) -> None:
         self.steps, self.failures, self.requests = list[str](), 0, ScriptedRequests(*replies)
         switch: Any = SimpleNamespace(state=state, cluster=self, kernel=SimpleNamespace(pods=self))
-        replica, loop = Driven(config(datapath=True)).book.replica, None
+        self.host = Driven(config(datapath=True, is_node=is_node))
+        replica, loop = self.host.book.replica, None
         self.part = Adoption(
             switch, host_settings(directory), replica, submit=self.requests.command, loop=loop, log=print
         )
@@ -80,3 +82,23 @@ def test_restart_after_the_switch_repeats_only_the_cleanup_and_the_report(tmp_pa
     restarted = Node(tmp_path, load(tmp_path, "one"))
     run(restarted.part.run)
     assert restarted.steps == []
+
+
+def test_a_pod_whose_address_was_taken_is_not_awaited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node(tmp_path, NodeState("one", "a", pods=(POD,)), is_node=True)
+    host = node.host
+    for event in (NodesListed("one", "a", 1, (ClusterNode("a", "uid-a", ()),), True), PoliciesListed((), (), True)):
+        host.process(host.book.happens(event))
+    host.send_request(
+        lambda request: AttachRequested(request, "abc123", "eth0", INTERFACE.netns, ("10.2.0.7/24",), True)
+    )
+    monkeypatch.setattr(AddressConflicts, "rival", lambda *_: HIGH)
+    host.book.replica.reconciler.dirty()
+    host.settle()
+
+    async def test() -> None:
+        async with running(node.part):
+            await until(lambda: bool(problem_text(node.part)))
+        assert "the node's own address is not adopted" in problem_text(node.part), "that is checked after the pods"
+
+    run(test)
