@@ -10,7 +10,8 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
 from adapters.command.common import request_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, state
@@ -111,11 +112,9 @@ def _restore_router_state(api: RouterApi, saved: State) -> None:
         log(f"WARNING: {error}; repeat your 'weave expose' and 'weave dns-add' commands")
     # The peers with which it was launched may have been migrated, and the other routers have stopped dialling it.
     addresses = gateway.addresses_of_others(saved.old)
-    try:
-        for address in addresses:
-            api.request("POST", "/connect", peer=address)
-    except RouterError as error:
-        log(f"WARNING: {error}; run 'weave connect {' '.join(addresses)}'")
+    why, missing = _send_all({peer: partial(api.request, "POST", "/connect", peer=peer) for peer in addresses})
+    if missing:
+        log(f"WARNING: {why}; run 'weave connect {' '.join(missing)}'")
 
 
 def _record_agent_state(saved: State, router: Router) -> None:
@@ -269,10 +268,32 @@ def _signal(api: RouterApi, saved: State) -> None:
 
 
 def _restore_names_and_exposure(api: RouterApi, saved: State) -> None:
+    """Restore all that the router accepts. Raises: RouterError, which lists the rest."""
+    requests = {}
     for cidr, is_masqueraded in saved.exposed.items():
-        api.request("POST", f"/expose/{cidr}", skipNAT=str(not is_masqueraded).lower())
+        skip_nat = str(not is_masqueraded).lower()
+        requests[f"the exposed address {cidr}"] = partial(api.request, "POST", f"/expose/{cidr}", skipNAT=skip_nat)
     for holder, name, address in saved.records:
-        api.request("PUT", f"/name/{holder}/{address}", fqdn=name)
+        record = f"the DNS record {name} {address} of {holder}"
+        requests[record] = partial(api.request, "PUT", f"/name/{holder}/{address}", fqdn=name)
+    why, missing = _send_all(requests)
+    if missing:
+        raise RouterError(f"{why}; not restored: {', '.join(missing)}")
+
+
+def _send_all(requests: Mapping[str, Callable[[], str]]) -> tuple[str, list[str]]:
+    """Send named requests, also after a refusal; return the first error, and the names of those that failed."""
+    why, missing = "", dict.fromkeys(requests)
+    for name, send in requests.items():
+        try:
+            send()
+            del missing[name]
+        except RouterError as error:
+            why = why or str(error)
+            if isinstance(error.__cause__, TimeoutError):
+                # Each further request would wait as long.
+                break
+    return why, list(missing)
 
 
 def _point_resolvers(api: RouterApi, saved: State) -> None:

@@ -75,6 +75,9 @@ def test_rollback_finishes_although_the_router_refuses_a_request(
         api.responses = {"GET /report": REPORT_TEXT, refused: Refusal(500, "not now")}
         roll_back(stopped, saved)
     requests = [change.partition("?")[0] for change in api.changes]
-    assert {"POST /expose/10.44.0.4/12", "POST /connect"} <= set(requests)
+    assert {"POST /expose/10.44.0.4/12", "PUT /name/web/10.44.0.1", "POST /connect"} <= set(requests)
     assert (fake_host.docker.changes[-1], state.load()) == (RESTARTS, None)
-    assert f"WARNING: Weave Net refused {refused}: not now; " in capsys.readouterr().err
+    warnings = capsys.readouterr().err
+    assert f"WARNING: Weave Net refused {refused}: not now; " in warnings
+    assert ("the exposed address 10.44.0.4/12" in warnings) == ("/expose" in refused)
+    assert ("the DNS record web.weave.local. 10.44.0.1" in warnings) == ("/name" in refused)
