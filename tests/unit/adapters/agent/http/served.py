@@ -65,9 +65,10 @@ def with_server(
     args: tuple[str, ...],
     scenario: Callable[[FakeBackend, Get], Awaitable[None]],
     playbook: Playbook | None = None,
+    backend: FakeBackend | None = None,
 ) -> list[Event]:
     """Run `scenario` against a server and return the events that the server sent. `Get` takes a socket and a path."""
-    backend = FakeBackend()
+    backend = backend or FakeBackend()
     if playbook is None:
         playbook = Playbook()
         playbook.start()
