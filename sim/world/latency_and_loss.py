@@ -17,6 +17,8 @@ from crdt.fact import Delta, size_of
 
 STALL_US = 200_000
 """Linux's minimum retransmission timeout, which is the cost of one lost segment."""
+TOTAL_LOSS = 100
+"""In per cent. A path that loses everything is down."""
 SHUFFLE_US = 50_000
 """The maximum extra delay of a reordered packet."""
 TAIL_MAX_US = 10_000_000
@@ -80,7 +82,8 @@ class Link:
         if loss_percent or not self.is_plain:
             delay_us = self._detour_us(delay_us)
             loss = max(loss_percent, path.loss_percent)
-            while loss and draw() * 100 < loss:
+            # At total loss, the path is down, and the connection holds its messages instead.
+            while 0 < loss < TOTAL_LOSS and draw() * 100 < loss:
                 delay_us += STALL_US
         return max(delay_us, self.clogged_until_us - now_us)
 
