@@ -89,6 +89,7 @@ class Problem(StrEnum):
 
     # Alarms.
     JOURNAL_UNWRITABLE = "journal-unwritable"
+    KERNEL_UNREADABLE = "kernel-unreadable"
     HISTORY_UNWRITABLE = "history-unwritable"
     RECORDING_STOPPED = "recording-stopped"
     """The recording of `--record` has stopped, or could not start."""
@@ -132,6 +133,7 @@ class Problem(StrEnum):
     PEER_UNREACHABLE = "peer-unreachable"
     WRITE_CONFLICT = "write-conflict"
     """A policy, a namespace or a service was changed differently on hosts that had not heard from each other."""
+    PEER_JOURNAL_UNWRITABLE = "peer-journal-unwritable"
     RECORDS_LOST = "records-lost"
     """A host that was restored from a backup has lost records that no other host can publish for it."""
     CONTAINER_UNHEALTHY = "container-unhealthy"

@@ -16,6 +16,8 @@ PROTOCOL_MIN = 1
 PROTOCOL_MAX = 1
 LINK, PATH, NOTHING = NEEDS = ("link", "path", "nothing")
 """What a connection is for, see `core.mesh.connections.sparse_graph`."""
+LOST_LINKS_MAX = 250
+"""This many of the longest peer names fit into the largest field that older versions accept."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,9 @@ class Heartbeat:
     """The sender's prober is not running, so missing probes do not indicate a failure. Older versions ignore this."""
     need: str = ""
     """The sender's new purpose for the connection, one of `NEEDS`, or empty for no change. It is initially `LINK`."""
+    lost_links: tuple[PeerName, ...] | None = None
+    """While the sender cannot write to its journal, the peers whose links it has lost but cannot withdraw; otherwise
+    None. It has no meaning together with `asks`, `answers` or `need`. Versions up to 0.11.0 ignore it."""
 
 
 @dataclass(frozen=True, slots=True)

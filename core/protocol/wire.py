@@ -18,6 +18,7 @@ import msgpack
 from core.errors import PeerFault
 from core.protocol.key_derivation import EPOCH_MAX
 from core.protocol.messages import (
+    LOST_LINKS_MAX,
     NEEDS,
     Buckets,
     Deltas,
@@ -292,11 +293,28 @@ def _read_heartbeat(fields: _Fields) -> Heartbeat:
     asks, answers = fields.integer(0, SEQ_MAX), fields.integer(0, SEQ_MAX)
     is_unprobed = fields.boolean() if fields.has_more else False
     need = fields.text(TRANSPORTS_SIZE_MAX) if fields.has_more else ""
-    return Heartbeat(asks, answers, is_unprobed, need if need in NEEDS else "")
+    packed_names = fields.body() if fields.has_more else None
+    lost_links = None if packed_names is None else _read_lost_links(packed_names)
+    return Heartbeat(asks, answers, is_unprobed, need if need in NEEDS else "", lost_links)
+
+
+def _read_lost_links(packed: bytes) -> tuple[PeerName, ...]:
+    try:
+        names = packed.decode().split("\0") if packed else []
+    except UnicodeDecodeError:
+        raise PeerFault("lost links: not UTF-8") from None
+    if len(names) > LOST_LINKS_MAX:
+        raise PeerFault(f"lost links: more than {LOST_LINKS_MAX}")
+    fields = _Fields(names, "lost links")
+    return tuple(PeerName(fields.word(PEER_NAME_SIZE_MAX)) for _ in names)
 
 
 def _pack_heartbeat(message: Heartbeat) -> list[object]:
-    return [message.asks, message.answers, message.is_unprobed, *([message.need] if message.need else ())]
+    fields: list[object] = [message.asks, message.answers, message.is_unprobed]
+    if message.lost_links is not None:
+        # Older versions close the connection if an unknown field is a list or a long string.
+        return [*fields, message.need, "\0".join(message.lost_links).encode()]
+    return [*fields, message.need] if message.need else fields
 
 
 def _pack_heads(heads: Iterable[tuple[Origin, int]]) -> list[object]:

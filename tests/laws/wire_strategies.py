@@ -58,6 +58,7 @@ HELLOS = st.builds(
 MESSAGES: st.SearchStrategy[Message] = st.one_of(
     HELLOS,
     st.just(Heartbeat()),
+    st.builds(Heartbeat, lost_links=st.lists(PEERS, max_size=3).map(tuple)),
     st.just(Renew()),
     st.builds(Heartbeat, NUMBERS, NUMBERS),
     st.builds(Heartbeat, need=st.sampled_from(NEEDS)),
