@@ -246,6 +246,8 @@ class Interfaces:
             holder = self._conflicts.rival(attachment, cidr_of(text).address)
             if holder:
                 return holder, f"{text} is in use by {holder}; detach it there"
+        if self.durable(attachment) is None:
+            return "", "it has not been saved to the journal yet"
         failures = self._reconciler.failures
         errors = (failure.result.why for failure in failures if attachment_of(failure.op.object) == attachment)
         return "", next(errors, "the kernel has not been configured yet")

@@ -122,7 +122,14 @@ class RelayedFacts:
         return ""
 
 
-QUEUES: dict[str, int] = {"commits": COMMITS_MAX, "effects": 2 * PENDING_MAX, "addresses": PENDING_MAX}
+DELTAS_MAX = 1_024
+"""Received deltas that wait for a slow disk."""
+QUEUES: dict[str, int] = {
+    "commits": COMMITS_MAX,
+    "deltas": DELTAS_MAX,
+    "effects": 2 * PENDING_MAX,
+    "addresses": PENDING_MAX,
+}
 TIMERS_MAX = 32
 """An agent's own timers, excluding those per connection, container, delayed release and peer."""
 TIMERS_PER_PEER_MAX = 3

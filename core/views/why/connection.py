@@ -17,6 +17,7 @@ from core.dns.queriers import Querier, RelayClient
 from core.dns.resolution import Resolution, Rule
 from core.dns.served_names import ServedNames
 from core.dns.zone import Zone
+from core.effects import Answer, Ok
 from core.events import PolicyExplain
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
@@ -59,7 +60,8 @@ class ConnectionExplainer:
         except AmbiguousTarget as error:
             self.context.refuse(request, _printable(str(error)))
         else:
-            self.context.answer(request, "\n  ".join(map(_printable, lines)) + "\n")
+            # Nothing was written, so the response does not wait for the disk.
+            self.context.emit(Answer(request, Ok("\n  ".join(map(_printable, lines)) + "\n")))
 
 
 class _Connection:
