@@ -10,10 +10,7 @@ import io
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, NoReturn, TextIO
-
-if TYPE_CHECKING:
-    from _typeshed import ReadableBuffer
+from typing import Any, NoReturn, TextIO
 
 COMMAND, AGENT = "adapters.command.cli", "adapters.agent"
 """The entry modules of the two programs."""
@@ -34,7 +31,7 @@ class _Output(io.FileIO):
 
     ends_command = False
 
-    def write(self, data: ReadableBuffer) -> int:
+    def write(self, data: Any) -> int:  # any buffer, for which Python 3.11 has no type
         try:
             return super().write(data)
         except (BrokenPipeError, ConnectionResetError) as error:
