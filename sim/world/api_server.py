@@ -1,14 +1,15 @@
 """Simulates the Kubernetes API server for agents that run on Kubernetes nodes.
 
-A running machine registers itself as a node, as kubelet does. Agents list the nodes every few seconds, and are notified
-when network policies change. Agents also use the server to agree on how the IP range is initially divided among hosts:
-the first proposal to arrive wins. One object serves all simulated clusters, so an outage or a slowdown affects them
-all.
+A running machine registers itself as a node, as kubelet does. Like the real agent, a simulated one lists the nodes when
+it starts or its replica requests that, and otherwise reports only changes of nodes and network policies. Agents also
+use the server to agree on how the IP range is initially divided among hosts: the first proposal to arrive wins. One
+object serves all simulated clusters, so an outage or a slowdown affects them all.
 """
 
 from __future__ import annotations
 
 import random
+from dataclasses import replace
 
 from core.events import ClusterNode, NodesListed, PoliciesListed
 from core.replica import Replica
@@ -21,7 +22,7 @@ STEP_US = 1_000_000
 REGISTER_US = (0, 5_000_000)
 """Delay from a machine's start until its node is registered."""
 LIST_INTERVAL_US = (3_000_000, 15_000_000)
-"""Interval between an agent's node listings. The real agent watches for changes, and rarely lists."""
+"""Interval at which an agent notices changed nodes, or that its replica wants a new list."""
 ANSWER_US = (2_000, 50_000)
 CLUSTER = "cluster"
 NO_CLUSTER = "none"
@@ -47,7 +48,9 @@ class ApiServer:
         self._history: list[tuple[ClusterNode, ...]] = [()]
         """All versions of the node list, indexed by resource version."""
         self._due_us: dict[tuple[str, int], int] = {}
-        """When each machine next registers, and when its agent next lists the nodes."""
+        """When each machine next registers, and when its agent next checks the nodes."""
+        self._nodes_sent: dict[int, tuple[int, NodesListed]] = {}
+        """Per host, the `Host.life` of the agent that last reported the nodes, and its report."""
         self.is_away = False
         self.slow_us = 0
         """The maximum added latency of a response."""
@@ -133,7 +136,20 @@ class ApiServer:
         division = self.divisions.get(cluster, ())
         event = NodesListed(cluster, name_of(host.index), version, nodes, is_fresh=True, divided_among=division)
         delay_us = self._entropy.randint(*ANSWER_US) + (self._entropy.randint(0, self.slow_us) if self.slow_us else 0)
-        self._world.later(host, delay_us, event)
+        if report := self._report_of(host, event):
+            self._nodes_sent[host.index] = host.life, report
+            self._world.later(host, delay_us, report)
+
+    def _report_of(self, host: Host, current: NodesListed) -> NodesListed | None:
+        """Return what the real agent would report now: a new list, a change from its watch, or nothing."""
+        life, sent = self._nodes_sent.get(host.index, (None, current))
+        wants_list = isinstance(host.replica, Replica) and host.replica.cluster_nodes.wants_list
+        # A watch never goes back, so a stale response can only be a new list.
+        if life != host.life or wants_list or current.version < sent.version:
+            return current
+        if (current.nodes, current.divided_among) != (sent.nodes, sent.divided_among):
+            return replace(current, is_fresh=False)
+        return None
 
     def _send_policies(self, host: Host) -> None:
         """Send all policies to an agent that does not have the current revision."""

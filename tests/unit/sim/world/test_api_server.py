@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.events import NodesListed
-from sim.actions import CutPower, DeleteNode, Start
+from sim.actions import CutPower, DeleteNode, Kill, Start
 from tests.unit.sim.watched import A, B, SimulatedNetwork
 
 
@@ -31,3 +31,15 @@ def test_stale_response_can_predate_a_node_and_affects_only_one_host(network: Si
     server.behind[A] = server.changes_since(B)
     network.wait(20_000)
     assert [server.node(B) in network.events(host, NodesListed)[-1].nodes for host in (A, B)] == [False, True]
+
+
+def test_nodes_are_reported_only_at_a_start_and_after_a_change(network: SimulatedNetwork) -> None:
+    network.wait(20_000)
+    network.clear_history()
+    network.wait(40_000)
+    assert network.events(A, NodesListed) == []
+    network.perform(Kill(A), Start(A))
+    network.wait(20_000)
+    network.perform(CutPower(B), DeleteNode(B))
+    network.wait(17_000)
+    assert [(len(event.nodes), event.is_fresh) for event in network.events(A, NodesListed)] == [(2, True), (1, False)]
