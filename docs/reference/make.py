@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import ast
+import inspect
 import os
 import re
 import sys
 import textwrap
 from collections.abc import Callable, Mapping
+from itertools import pairwise
 from pathlib import Path
 from unittest import mock
 
@@ -106,12 +109,22 @@ def simulator_steps() -> str:
     """Return `simulator-steps.md`."""
     from sim.action import action_name, field_types, step_name
     from sim.actions import ACTIONS
-    from sim.scenario import PARTS
+    from sim.scenario import PARTS, HostSpec, Scenario
 
     lines = [
         "# Simulator steps and expectations",
         "",
         "See [Simulator](simulator.md) for scenarios, faults and invariants.",
+        "",
+        "## Scenario settings",
+        "",
+        *_settings_table(Scenario),
+        "",
+        "## Host settings",
+        "",
+        "These are the fields of `HostSpec`. Refer to other hosts by nickname or by index.",
+        "",
+        *_settings_table(HostSpec),
         "",
         "## Expectations",
         "",
@@ -136,6 +149,21 @@ def simulator_steps() -> str:
         summary = " ".join((kind.__doc__ or "").partition("\n\n")[0].split())
         lines.append(f"| `{kind.__name__}({', '.join(field_types(kind))})` | `{step_name(kind)}`{former} | {summary} |")
     return "\n".join(lines) + "\n"
+
+
+def _settings_table(record: type) -> list[str]:
+    """Return a table of the fields of a dataclass that have docstrings, which only its source retains."""
+    (definition,) = ast.parse(inspect.getsource(record)).body
+    assert isinstance(definition, ast.ClassDef), "it is a class"
+    parameters = inspect.signature(record).parameters
+    lines = ["| Setting | Default | Meaning |", "|---|---|---|"]
+    for statements in pairwise(definition.body):
+        match statements:
+            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(docstring))):
+                default = parameters[name].default
+                default_text = "Required" if default is inspect.Parameter.empty else f"`{default!r}`"
+                lines.append(f"| `{name}` | {default_text} | {' '.join(docstring.split())} |")
+    return lines
 
 
 def cli() -> str:
