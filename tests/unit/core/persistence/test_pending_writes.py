@@ -21,6 +21,7 @@ from core.events import (
 )
 from core.facts.types import NameRecord, TargetRecord
 from core.kernel.plan import EXPOSED
+from core.registers.waiting_commands import WAITING_MAX
 from core.types import RequestId
 from crdt.fact import STREAM_SIZE_MAX
 from tests.unit.core.playbook import Playbook, config, of
@@ -78,7 +79,6 @@ def targets(number: int) -> Connect:
     ("why", "make_command"),
     [
         ("it has just started", extern),
-        ("it has just started", service),
         ("it has just started", targets),
         ("its disk is full", targets),
     ],
@@ -93,6 +93,14 @@ def test_pending_writes_count_towards_the_fact_stream_size_limit(why: str, make_
     facts, me = host.book.replica.facts, host.book.replica.facts.me.peer
     if make_command is extern:
         assert len(tuple(facts.of(me, NameRecord))) == accepted, "all accepted records are stored"
+
+
+def test_commands_that_have_waited_for_the_peers_are_checked_against_the_limit_again() -> None:
+    host = BlockedHost("it has just started")
+    assert not any(host.run_command(service(number)) for number in range(WAITING_MAX))
+    assert any(host.run_command(extern(number)) for number in range(250))
+    assert STREAM_SIZE_MAX // 2 < host.heal() < STREAM_SIZE_MAX
+    assert len(host.book.replica.services.describe()) < WAITING_MAX
 
 
 def test_pending_writes_to_one_key_are_coalesced_on_a_full_disk() -> None:
