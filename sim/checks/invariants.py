@@ -44,12 +44,15 @@ I30 Also during faults, containers whose hosts have had running agents and a wor
 I31 Also during faults, a request for an address is answered if a reachable host may safely grant one.
 I32 A service on a named network keeps its address when it restarts on its host.
 I33 After faults end, every host calls a placed Compose project healthy exactly if it is.
+I34 After faults end, every host publishes the facts that describe it.
+I35 A host whose disk is restored or wiped loses no fact that a restart keeps, apart from the documented exceptions.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
 `networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
-`address_requests`, I32 in `kept_addresses`, I33 in `projects`, and the others here, in `rings` and in `replicas`.
+`address_requests`, I32 in `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I35 in `restored_facts`,
+and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -74,7 +77,7 @@ from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.action import Action
-from sim.checks import projects, readiness, reinstalls, running_containers, traffic
+from sim.checks import host_facts, projects, readiness, reinstalls, running_containers, traffic
 from sim.checks import services as serving
 from sim.checks.acknowledged_writes import WriteChecks
 from sim.checks.address_requests import AddressRequestChecks
@@ -95,6 +98,7 @@ from sim.checks.policies import PolicyChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, contradiction_count, exceeded_limit, view_difference
+from sim.checks.restored_facts import RestoredFactChecks
 from sim.checks.rings import RingChecks
 from sim.checks.working_paths import WorkingPaths
 from sim.expected.state import Violation
@@ -128,6 +132,7 @@ class Checks:
         self._availability = AvailabilityChecks(simulation, self._facts, self._rings)
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
+        self._restored_facts = RestoredFactChecks(simulation, self._store)
         self._lock = LockChecks(simulation)
         self._lans = LanChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
@@ -146,6 +151,7 @@ class Checks:
     def performed(self, action: Action) -> None:
         """Record how a step has changed the world."""
         self.connectivity.performed(action)
+        self._restored_facts.performed(action)
         self._paths.look()
 
     def sent(self, host: Host, message: Message) -> None:
@@ -342,6 +348,8 @@ class Checks:
         problems.extend(self._purge.unfinished(replicas))
         problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
+        problems.extend(host_facts.unfinished(self._simulation, replicas))
+        problems.extend(self._restored_facts.unfinished(replicas))
         if problems and not is_exhaustive:
             return problems
         problems.extend(self._names.unfinished(replicas))
@@ -407,6 +415,7 @@ class Checks:
             if delta.origin.peer != host.config.peer:
                 continue
             self._relayed.observe(host, delta)
+            self._restored_facts.saved(host, delta)
             result = self._store.join(delta)
             if isinstance(result, Joined):
                 self._facts.absorb(delta.origin, result.changed, result.removed)
