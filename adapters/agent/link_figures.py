@@ -41,7 +41,7 @@ class LinkFigures:
     async def measure(self) -> None:
         """Update `quality`, unless it is fresh."""
         async with self._lock:
-            if not self._mesh.sessions.links or time.monotonic() - self._requested_s < FRESH_S:
+            if time.monotonic() - self._requested_s < FRESH_S:
                 return
             self._requested_s = time.monotonic()
             try:
@@ -53,10 +53,13 @@ class LinkFigures:
             self._answered_s = time.monotonic()
 
     def quality(self) -> dict[PeerName, LinkQuality]:
-        """Return the figures of the current neighbours, as of the last `measure`."""
+        """Return the figures of the current neighbours, and the lasting loss of former ones, as last measured."""
         if time.monotonic() - self._answered_s >= STALE_S:
             return {}
-        return {peer: quality for peer, quality in self._quality.items() if peer in self._mesh.sessions.links}
+        neighbours = self._mesh.sessions.links
+        return {
+            peer: quality for peer, quality in self._quality.items() if peer in neighbours or quality.is_loss_lasting
+        }
 
     def traffic(self) -> dict[PeerName, tuple[int, int]]:
         """Return the bytes sent to and received from each reachable host.

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import functools
 import time
+from dataclasses import replace
 from ipaddress import ip_address
 from typing import Protocol
 
@@ -29,11 +30,12 @@ from core.mesh.transports.failure_detection import (
     WATCHED,
     Liveness,
 )
-from core.mesh.transports.link_meter import LinkMeter, Stamp
+from core.mesh.transports.link_meter import LASTING_LOSS, LinkMeter, Stamp
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.decoder import ReceiveState
 from datapath.sleeve.encoder import CAPACITY_MAX, LENGTH, SendState
+from datapath.sleeve.loss_histories import NeighbourLoss
 from datapath.sleeve.pmtu import PathMtu
 from datapath.sleeve.probes import packet_format
 from datapath.sleeve.probes.full_size import FullSizeCheck
@@ -107,7 +109,16 @@ class WorkerActions(Protocol):
 class Neighbour:
     """One tunnel to a neighbour, from `SetTunnel` to `RemoveTunnel`."""
 
-    def __init__(self, wanted: SetTunnel, secret: bytes | bytearray, host: str, port: int, now_ms: int) -> None:
+    def __init__(
+        self,
+        wanted: SetTunnel,
+        secret: bytes | bytearray,
+        host: str,
+        port: int,
+        now_ms: int,
+        *,
+        loss: NeighbourLoss | None = None,
+    ) -> None:
         ours, theirs = keys.direction_of(outbound=wanted.outbound), keys.direction_of(outbound=not wanted.outbound)
         self.wanted = wanted
         """The tunnel's configuration from the agent."""
@@ -148,7 +159,8 @@ class Neighbour:
         self._why_no_stream = ""
         self._next_stream_ms = now_ms + STREAM_FIRST_MS
         self._stream_needed_ms = now_ms
-        self._meters = {FASTDP: LinkMeter(), SLEEVE: LinkMeter(), STREAM: LinkMeter()}
+        self._loss = loss = loss or NeighbourLoss()
+        self._meters = {FASTDP: LinkMeter(loss.fastdp), SLEEVE: LinkMeter(loss.sleeve), STREAM: LinkMeter()}
         self._pmtu = PathMtu(now_ms)
         self._was_up = False
         self._next_mtu_ms = now_ms
@@ -174,11 +186,17 @@ class Neighbour:
         return self._pmtu.is_settled(now_ms)
 
     def quality(self) -> LinkQuality:
-        """Return the measurements of the transport that carries frames."""
+        """Return the measurements of the transport that carries frames, or the loss that has taken UDP down."""
+        lasting = self._loss.lasting(now_us())
         if self._fast.is_up or self._sleeve.is_up:
-            return self._meters[FASTDP if self._fast.is_up else SLEEVE].quality(now_us())
+            quality = self._meters[FASTDP if self._fast.is_up else SLEEVE].quality(now_us())
+            if self._fast.is_up or (quality.loss or 0) < LASTING_LOSS:
+                return quality
+            # The sleeve is measured only since the fast datapath went down, perhaps from the same loss.
+            return replace(quality, is_loss_lasting=lasting.is_loss_lasting)
         # TCP retransmits, so the probes of a stream show no loss.
-        return LinkQuality(self._meters[STREAM].quality(now_us()).round_trip_us if self._stream.is_up else None)
+        round_trip_us = self._meters[STREAM].quality(now_us()).round_trip_us if self._stream.is_up else None
+        return replace(lasting, round_trip_us=round_trip_us)
 
     def change(self, wanted: SetTunnel, now_ms: int) -> bool:
         """Accept new settings for the same session; return whether the socket must be connected to a new address."""

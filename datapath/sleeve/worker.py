@@ -47,7 +47,8 @@ from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.frame_receiver import FrameReceiver
 from datapath.sleeve.frame_sender import FrameSender
 from datapath.sleeve.keys import SECRET_SIZE
-from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM, Neighbour
+from datapath.sleeve.loss_histories import LossHistories
+from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM, Neighbour, now_us
 from datapath.sleeve.ordinary_frames import NativeForwarder, load
 from datapath.sleeve.probes import packet_format
 from datapath.sleeve.probes.traffic_detection import usage_of
@@ -100,6 +101,7 @@ class Worker:
         self._must_exit = False
         self._encoder = Encoder()
         self._tunnels = Tunnels()
+        self._losses = LossHistories()
         self._sockets: dict[int, tuple[socket.socket, Neighbour | None]] = {}
         self._drop_counters = DropCounters()
         self._reported_counters: dict[str, int] = {}
@@ -267,7 +269,8 @@ class Worker:
 
     def _report_quality(self, reply_to: socket.socket) -> None:
         newest = (neighbour for neighbour in self._tunnels if self._tunnels.newest(neighbour.wanted.peer) is neighbour)
-        packet = encode_quality({neighbour.wanted.peer: neighbour.quality() for neighbour in newest})
+        current = {neighbour.wanted.peer: neighbour.quality() for neighbour in newest}
+        packet = encode_quality(self._losses.lasting(now_us()) | current)
         # The agent closes its end if this process was too slow.
         with reply_to, contextlib.suppress(OSError):
             reply_to.send(packet, socket.MSG_DONTWAIT)
@@ -341,7 +344,9 @@ class Worker:
                 self.connect(existing, (wanted.address, wanted.port))
             self._tunnels.renumber(existing, wanted.number)
             return
-        neighbour = Neighbour(wanted, bytearray(secret), self._host, self._port, now_ms)
+        self._losses.trim({tunnel.wanted.peer for tunnel in self._tunnels})
+        loss = self._losses.of(wanted.peer)
+        neighbour = Neighbour(wanted, bytearray(secret), self._host, self._port, now_ms, loss=loss)
         for gone in self._tunnels.add(neighbour, bytearray(secret), now_ms):
             self._drop_tunnel(gone)
         assert len(self._tunnels) <= (2 + LINGERING_MAX) * TUNNELS_MAX, "more tunnels than short IDs allow"

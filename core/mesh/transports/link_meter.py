@@ -15,7 +15,7 @@ Source: RTCP receiver reports (RFC 3550 §6.4.1).
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from core.health.link_quality import LinkQuality
@@ -31,11 +31,13 @@ GAP_MAX = 64
 REORDERED_MAX = 8
 """A probe that is at most this far behind the newest one was overtaken, and has already been counted as lost."""
 SILENCE_MAX_US = 60_000_000
-"""The figures are discarded after this long without a stamp."""
+"""After this long without a stamp, loss is reported only if it was lasting."""
 SAMPLES_MAX, SAMPLES_US = 64, 30_000_000
 """The number and the age of the round-trip times whose median is reported."""
 PERIODS, PERIOD_US = 10, 30_000_000
 """Loss is averaged over five minutes, in which a busy link has 1,200 probes in each direction."""
+HISTORY_US = PERIODS * PERIOD_US
+"""How long loss is remembered without a stamp. Over a very lossy link, reconnecting can take minutes."""
 LASTING_LOSS = 0.02
 """The loss from which TCP is noticeably slow. One lost probe of an idle link stays below it."""
 LASTING_PERIODS, RECENT_PERIODS = 3, 4
@@ -71,10 +73,48 @@ class _Period:
         return 1 - (1 - self.inbound_lost / max(1, self.inbound)) * (1 - self.outbound_lost / max(1, self.outbound))
 
 
-class LinkMeter:
-    """One end of one transport. All times are microseconds on this end's monotonic clock."""
+class LossHistory:
+    """The recent loss of one transport to one neighbour. The meters of successive tunnels share it."""
 
     def __init__(self) -> None:
+        self._periods: deque[_Period] = deque(maxlen=PERIODS)
+        self._counted_us = 0
+
+    def count(self, last: Stamp, stamp: Stamp, duration_us: int, now_us: int) -> None:
+        """Count the probes that were sent in both directions between two stamps."""
+        if now_us - self._counted_us > HISTORY_US:
+            self._periods.clear()
+        self._counted_us = now_us
+        if not self._periods or self._periods[-1].duration_us >= PERIOD_US:
+            self._periods.append(_Period())
+        period, inbound = self._periods[-1], (stamp.number - last.number) % NUMBERS
+        period.duration_us += duration_us
+        period.inbound += inbound
+        period.inbound_lost += inbound - 1
+        outbound, arrived = (stamp.echo - last.echo) % NUMBERS, (stamp.received - last.received) % COUNTS
+        if last.echo and stamp.echo and arrived <= outbound <= GAP_MAX:
+            period.outbound += outbound
+            period.outbound_lost += outbound - arrived
+
+    def quality(self, now_us: int) -> LinkQuality:
+        """Return the current loss, without a round-trip time."""
+        duration_us = sum(period.duration_us for period in self._periods)
+        if not duration_us:
+            return LinkQuality()
+        # Periods are weighted by time and not by probes, because probes become more frequent when some are lost.
+        loss = sum(period.loss * period.duration_us for period in self._periods) / duration_us
+        is_lossy = [period.loss > 0 for period in self._periods]
+        is_lasting = loss >= LASTING_LOSS and sum(is_lossy) >= LASTING_PERIODS and any(is_lossy[-RECENT_PERIODS:])
+        if now_us - self._counted_us > (HISTORY_US if is_lasting else SILENCE_MAX_US):
+            return LinkQuality()
+        return LinkQuality(None, loss, is_lasting)
+
+
+class LinkMeter:
+    """One end of one transport of one tunnel. All times are microseconds on this end's monotonic clock."""
+
+    def __init__(self, history: LossHistory | None = None) -> None:
+        self._history = history or LossHistory()
         self._number = 0
         self._sent_us: deque[int] = deque(maxlen=GAP_MAX)
         """When the latest probes were sent, newest first."""
@@ -83,7 +123,6 @@ class LinkMeter:
         self._received = 0
         self._samples: deque[tuple[int, int]] = deque(maxlen=SAMPLES_MAX)
         """When each round-trip time was measured, and its value."""
-        self._periods: deque[_Period] = deque(maxlen=PERIODS)
 
     def stamp(self, now_us: int) -> Stamp:
         """Return the stamp for a probe that is sent now."""
@@ -101,9 +140,8 @@ class LinkMeter:
         self._last, self._heard_us, self._received = stamp, now_us, (self._received + 1) % COUNTS
         if last is None or (stamp.number - last.number) % NUMBERS > GAP_MAX or silence_us > SILENCE_MAX_US:
             self._samples.clear()
-            self._periods.clear()
         else:
-            self._count(last, stamp, silence_us)
+            self._history.count(last, stamp, silence_us, now_us)
         age = (self._number - stamp.echo) % NUMBERS
         if stamp.echo and stamp.held_us < HELD_MAX_US and age < len(self._sent_us):
             # On a fast link, the drift between the two clocks can exceed the round-trip time.
@@ -113,24 +151,4 @@ class LinkMeter:
         """Return the current figures."""
         times_us = sorted(value for at_us, value in self._samples if now_us - at_us <= SAMPLES_US)
         round_trip_us = times_us[len(times_us) // 2] if times_us else None
-        duration_us = sum(period.duration_us for period in self._periods)
-        if not duration_us or now_us - self._heard_us > SILENCE_MAX_US:
-            return LinkQuality(round_trip_us)
-        # Periods are weighted by time and not by probes, because probes become more frequent when some are lost.
-        loss = sum(period.loss * period.duration_us for period in self._periods) / duration_us
-        is_lossy = [period.loss > 0 for period in self._periods]
-        is_lasting = loss >= LASTING_LOSS and sum(is_lossy) >= LASTING_PERIODS and any(is_lossy[-RECENT_PERIODS:])
-        return LinkQuality(round_trip_us, loss, is_lasting)
-
-    def _count(self, last: Stamp, stamp: Stamp, duration_us: int) -> None:
-        """Count the probes that were sent in both directions between two stamps."""
-        if not self._periods or self._periods[-1].duration_us >= PERIOD_US:
-            self._periods.append(_Period())
-        period, inbound = self._periods[-1], (stamp.number - last.number) % NUMBERS
-        period.duration_us += duration_us
-        period.inbound += inbound
-        period.inbound_lost += inbound - 1
-        outbound, arrived = (stamp.echo - last.echo) % NUMBERS, (stamp.received - last.received) % COUNTS
-        if last.echo and stamp.echo and arrived <= outbound <= GAP_MAX:
-            period.outbound += outbound
-            period.outbound_lost += outbound - arrived
+        return replace(self._history.quality(now_us), round_trip_us=round_trip_us)

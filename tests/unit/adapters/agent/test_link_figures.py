@@ -22,6 +22,7 @@ class Host:
 
     def __init__(self) -> None:
         self.now_s, self.reads, self.is_sleeve_down = 100.0, 0, False
+        self.measured = QUALITY
         self.sessions = SimpleNamespace(links={HIGH: None}, own_links=SimpleNamespace(is_sparse=False))
         short_ids = SimpleNamespace(of_peers=lambda: {HIGH: 1, LOW: 2})
         mesh: Any = SimpleNamespace(sessions=self.sessions, short_ids=short_ids, next_hops={HIGH: HIGH, LOW: HIGH})
@@ -36,7 +37,7 @@ class Host:
         self.reads += 1
         if self.is_sleeve_down:
             raise ConnectionResetError
-        return {HIGH: QUALITY}
+        return {HIGH: self.measured}
 
 
 @pytest.fixture
@@ -59,10 +60,12 @@ def test_figures_outlast_a_restart_of_the_sleeve_and_then_expire(host: Host) -> 
     assert host.quality_after(1) == {}
 
 
-def test_host_that_has_lost_its_neighbours_shows_and_measures_nothing(host: Host) -> None:
+def test_host_that_has_lost_its_neighbours_shows_only_lasting_loss(host: Host) -> None:
     host.quality_after(0)
     host.sessions.links.clear()
-    assert (host.quality_after(FRESH_S), host.reads) == ({}, 1)
+    assert host.quality_after(FRESH_S) == {}
+    host.measured = LinkQuality(None, 0.9, is_loss_lasting=True)
+    assert host.quality_after(FRESH_S) == {HIGH: host.measured}
 
 
 def test_traffic_of_a_large_network_is_limited_to_neighbours(host: Host) -> None:

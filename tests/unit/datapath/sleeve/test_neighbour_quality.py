@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import random
 
 import pytest
 
@@ -34,6 +35,16 @@ def test_blocked_fast_datapath_is_not_loss_of_the_sleeve(world: World) -> None:
     world.run(20_000)
     world.run(20_000, lambda _, by, __: by == SLEEVE)
     assert [end.me.quality() for end in world.ends] == [LinkQuality(0, 0.0)] * 2
+
+
+def test_heavy_loss_is_reported_while_the_transports_flap(world: World) -> None:
+    entropy = random.Random(1)
+    world.run(5_000)
+    for second in range(150):
+        world.run(1_000, lambda *_: entropy.random() >= 0.7)
+        if second >= 90:
+            assert world.ends[0].me.quality().is_loss_lasting
+            assert world.ends[0].me.quality().loss == pytest.approx(1 - 0.3 * 0.3, abs=0.1)
 
 
 def test_idle_link_stays_measured(world: World) -> None:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from core.health.link_quality import LinkQuality
 from core.mesh.transports import link_meter
-from core.mesh.transports.link_meter import COUNTS, HELD_MAX_US, NUMBERS, LinkMeter, Stamp
+from core.mesh.transports.link_meter import COUNTS, HELD_MAX_US, NUMBERS, LinkMeter, LossHistory, Stamp
 
 SECOND_US = 1_000_000
 CLOCKS_US = (0, 987_654_321_000)
@@ -103,6 +103,18 @@ def test_restart_of_one_end_is_not_loss(seconds: int) -> None:
     link.meters[0] = LinkMeter()
     link.run(20)
     assert link.qualities() == [LinkQuality(20_000, 0.0)] * 2
+
+
+@pytest.mark.parametrize("loss", [0.0, 0.7])
+def test_loss_adds_up_over_short_connections_and_outlasts_the_last_one(loss: float) -> None:
+    link, histories = Link(), (LossHistory(), LossHistory())
+    for _ in range(4):
+        link.meters = [LinkMeter(history) for history in histories]
+        link.run(25, (loss, loss))
+        link.now_us += 90 * SECOND_US
+    assert [quality.is_loss_lasting for quality in link.qualities()] == [loss > 0] * 2
+    link.now_us += 300 * SECOND_US
+    assert link.qualities() == [LinkQuality()] * 2
 
 
 def test_numbers_wrap_without_loss(monkeypatch: pytest.MonkeyPatch) -> None:
