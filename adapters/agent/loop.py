@@ -27,6 +27,7 @@ from adapters.shared.clock import now
 from adapters.shared.jobs import JobFailures, causes_of
 from core.effects import Announce, DumpKernel, Effect, EmitLog, Execute, LookAtKernel, Persist, SetTimer
 from core.events import Event, Persisted, PersistFailed, Started, TimerFired
+from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 from core.types import Instant, Ticket
 
@@ -106,6 +107,10 @@ class Loop:
             self.fail(error, "the replica failed")
         finally:
             self._is_busy = False
+
+    def problems(self) -> Iterable[ReportedProblem]:
+        """Return the alarms of the background jobs and of the kernel thread."""
+        return (*self.job_failures.problems(), *self._kernel.problems())
 
     async def run(self) -> None:
         """Wait until the loop is stopped. Raises: the exception of a bug, if one ended the loop."""

@@ -23,6 +23,7 @@ ATTACH, RESOLVE, FORWARD, JOIN = "attach", "resolve", "forward", "join"
 """What a host may be unable to do. The values are part of the HTTP API."""
 BY_ALARM: dict[str, str] = {
     Problem.JOURNAL_UNWRITABLE: ATTACH,
+    Problem.KERNEL_UNREADABLE: ATTACH,
     Problem.IPAM_NO_QUORUM: ATTACH,
     Problem.DOCKER_DOWN: ATTACH,
     Problem.DOCKER_PLUGIN_DOWN: ATTACH,

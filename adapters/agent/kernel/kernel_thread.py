@@ -4,18 +4,21 @@ The agent's loop queues operations and state dumps, and the thread executes them
 are delivered on the asyncio thread as the events `OpsDone` and `KernelDumped`.
 
 Whatever the kernel or an external tool returns fails only that operation, even if the driver does not expect it. A
-failed dump is logged and retried. Only a failed assertion of the driver, or a bug in `core`, terminates the agent.
+failed dump is logged and retried, and raises an alarm if it keeps failing. Only a failed assertion of the driver, or a
+bug in `core`, terminates the agent.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
 
 from adapters.shared.jobs import report_failure
 from core.events import Event, KernelDumped, OpsDone
+from core.health.diagnostic import ReportedProblem, alarm
+from core.health.problems import Problem
 from core.kernel.objects import KernelObject, Op, OpResult, Refused
 from core.kernel.plan import blocked_by_failure
 from core.kernel.scope import EVERYTHING, Part
@@ -24,6 +27,8 @@ from core.log_level import LogLevel, WriteLog
 T = TypeVar("T")
 RETRY_MIN_S, RETRY_MAX_S = 0.5, 10.0
 """The exponential backoff for retrying a failed dump."""
+FAILURES_FOR_ALARM = 6
+"""With the backoff, these take 15.5 s. Attempts are counted instead of time, which also passes in a paused agent."""
 
 
 class Driver(Protocol):
@@ -71,7 +76,16 @@ class KernelThread:
         self._thread = ThreadPoolExecutor(1, "kernel")
         self._retry_s = RETRY_MIN_S
         self._retry: asyncio.TimerHandle | None = None
+        self._failed_dumps = 0
+        self._dump_error = ""
         self._is_closed = False
+
+    def problems(self) -> Iterator[ReportedProblem]:
+        """Yield an alarm while dumps keep failing."""
+        if self._failed_dumps >= FAILURES_FOR_ALARM:
+            message = f"cannot read kernel state: {self._dump_error}"
+            advice = "this host can neither attach containers nor update its routes; see the agent's log"
+            yield alarm(Problem.KERNEL_UNREADABLE, message, advice)
 
     def execute(self, ops: tuple[Op, ...]) -> None:
         """Execute operations in order, then report `OpsDone`."""
@@ -132,12 +146,15 @@ class KernelThread:
 
     def _on_observed(self, objects: tuple[KernelObject, ...], part: Part) -> None:
         self._retry_s = RETRY_MIN_S
+        self._failed_dumps = 0
         self._report(KernelDumped(objects, None if part.is_everything else part))
 
     def _observe_later(self, part: Part, reason: str) -> None:
         """Retry a failed dump later. Until then the replica does not know the kernel's state and changes nothing."""
         if self._is_closed:
             return
+        self._failed_dumps += 1
+        self._dump_error = reason
         text = f"cannot read kernel state, so changes to container interfaces are delayed: {reason}; retrying"
         self._log(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
         self._retry = self._asyncio.call_later(self._retry_s, self.observe, part)

@@ -91,7 +91,7 @@ def create_components(
         PeriodicJob(
             "removing the firewall tables of older versions", Problem.FIREWALL, retired_tables.check, 60, log.write
         ),
-        Reporter(loop.job_failures.problems),
+        Reporter(loop.problems),
         Alarm(Problem.FIREWALL, driver.udp_flows.alarm),
         *(Reporter(part.problems) for part in recording),
     ]

@@ -81,6 +81,25 @@ def test_failed_kernel_read_is_logged_and_retried(monkeypatch: pytest.MonkeyPatc
     assert "too many open files" in log[0]
 
 
+def test_dumps_that_keep_failing_are_an_alarm_until_one_succeeds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kernel_thread, "RETRY_MIN_S", 0.001)
+    threads: list[KernelThread] = []
+    alarms_at_each_read: list[list[str]] = []
+
+    class WatchedKernel(Kernel):
+        def observe(self) -> tuple[KernelObject, ...]:
+            alarms_at_each_read.append([problem.result for problem in threads[0].problems()])
+            return super().observe()
+
+    def observe(thread: KernelThread) -> None:
+        threads.append(thread)
+        thread.observe()
+
+    outcome_of(WatchedKernel(*(OSError(errno.EMFILE, "too many open files") for _ in range(6))), observe)
+    assert alarms_at_each_read == [[]] * 6 + [["cannot read kernel state: too many open files"]]
+    assert not list(threads[0].problems())
+
+
 def test_partial_kernel_dump_is_reported_with_its_scope() -> None:
     outcome, _ = outcome_of(Kernel(), lambda thread: thread.observe(HOST_SCOPE))
     assert outcome == KernelDumped(OBJECTS, HOST_SCOPE)
