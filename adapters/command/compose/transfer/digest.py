@@ -1,0 +1,47 @@
+"""Computes the digest of a directory from its tar archive, with bounded memory.
+
+It covers names, types, owners, modes, links, extended attributes and contents. It leaves out what differs between
+faithful copies: the encoding of the archive, timestamps, the labels of security modules, and placeholders.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import tarfile
+from typing import IO
+
+from adapters.shared.docker.storage import PLACEHOLDERS
+
+READ_SIZE = 1 << 16
+"""`tarfile` copies its buffer for each header, so a larger one slows small files down."""
+ATTRIBUTE = "SCHILY.xattr."
+
+
+def archive_digest(stream: IO[bytes]) -> str:
+    """Read an archive of one directory, sorted by name, to its end. Raises: TarError."""
+    digest = hashlib.sha256()
+    with tarfile.open(fileobj=stream, mode="r|", bufsize=READ_SIZE, encoding="utf-8") as archive:
+        while entry := archive.next():
+            # It would otherwise keep the header of every file.
+            archive.members.clear()  # type: ignore[attr-defined]
+            if entry.name.partition("/")[2] in PLACEHOLDERS:
+                continue
+            digest.update(_metadata(entry))
+            if entry.isreg() and (contents := archive.extractfile(entry)):
+                while chunk := contents.read(READ_SIZE):
+                    digest.update(chunk)
+    # `tarfile` takes a header that it cannot parse for the end of the archive.
+    while padding := stream.read(READ_SIZE):
+        if any(padding):
+            raise tarfile.ReadError("invalid header")
+    return digest.hexdigest()
+
+
+def _metadata(entry: tarfile.TarInfo) -> bytes:
+    attributes = sorted((key, value) for key, value in entry.pax_headers.items() if _is_portable_attribute(key))
+    access, device = (entry.mode, entry.uid, entry.gid), (entry.devmajor, entry.devminor)
+    return ascii((entry.name, entry.type, entry.size, entry.linkname, access, device, attributes)).encode()
+
+
+def _is_portable_attribute(key: str) -> bool:
+    return key.startswith((f"{ATTRIBUTE}user.", f"{ATTRIBUTE}system.posix_acl_", f"{ATTRIBUTE}security.capability"))

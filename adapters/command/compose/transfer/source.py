@@ -1,0 +1,76 @@
+"""`weave compose-up --send-to`, on the host that has the data."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from adapters.command.compose.engine import Compose
+from adapters.command.compose.output import ERRORS, announce, explain, show_dry_run, show_lines, show_steps
+from adapters.command.compose.plan import refuse_risks, summary
+from adapters.command.compose.project import listed
+from adapters.command.compose.transfer.checks import without_risks_of
+from adapters.command.compose.transfer.dialogue import Status, source_state
+from adapters.command.compose.transfer.messages import Accept, OpenProject, Options
+from adapters.command.compose.transfer.offer import plan_departure
+from adapters.command.compose.transfer.record import RecordFile
+from adapters.command.compose.transfer.session import Session, fail_on_interrupts
+from adapters.command.compose.transfer.ssh import Destination, connect
+from adapters.command.compose.workspace import Workspace
+from adapters.shared.command_line import Failure, warn
+
+
+class _Suspended(Failure):
+    """The move has failed, and was not undone. The message says how to finish it."""
+
+
+def send(destination: Destination, words: Sequence[str], options: Options, command_line: str) -> None:
+    """Move the services that a placement gives to the destination. Raises: any of `ERRORS`."""
+    workspace = Workspace(Compose(), is_dry_run=options.is_dry_run)
+    fail_on_interrupts()
+    try:
+        with connect(destination.host) as channel:
+            channel.send(OpenProject(destination.directory, options))
+            with Session(workspace, channel, options) as session:
+                lines = _move(session, words, command_line)
+    except _Suspended:
+        raise
+    except ERRORS as error:
+        record = RecordFile(workspace.transfer_file).load()
+        outcome = record or "Nothing has moved, and this host runs the same services as before."
+        raise Failure(f"{explain(error)}\n{outcome}") from error
+    show_lines(lines)
+
+
+def _move(session: Session, words: Sequence[str], command_line: str) -> list[str]:
+    """Return the lines that describe the result."""
+    channel, options, files = session.channel, session.options, session.workspace.files
+    request = session.request(words)
+    side = session.survey(request)
+    departure = plan_departure(side, session.disk, command_line)
+    plan = without_risks_of(side.plan, departure.offer.names)
+    if not options.is_dry_run:
+        refuse_risks(plan, request)
+    for warning in departure.warnings:
+        warn(warning)
+    channel.send(departure.offer)
+    accept = channel.receive(Accept)
+    state = source_state(plan, departure, accept)
+    if options.is_dry_run:
+        show_dry_run(plan, files.notes(), (*plan.downloads, *state.describe()))
+        show_steps(f"The steps on {channel.other} are:", accept.steps)
+        return []
+
+    announce(plan, files.notes())
+    failures: list[str] = []
+    status = session.run(side, state, failures.append).status
+    if status is Status.SUSPENDED:
+        raise _Suspended("\n".join((*failures, str(departure.record))))
+    if status is Status.UNDOING:
+        channel.abort(failures[0])
+        raise Failure(failures[0])
+    services = listed(departure.offer.names)
+    result = (
+        f"{channel.other} already had {services}" if accept.has_switched else f"Moved {services} to {channel.other}"
+    )
+    kept = f"This host keeps its former data, which is no longer used: {listed(map(str, departure.storage))}"
+    return [f"{result}. {kept}", *summary(plan, side.situation)]

@@ -1,0 +1,83 @@
+"""`weave compose-up --receive`, which `--send-to` runs on the target. The source prints its errors."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+
+from adapters.command.compose.engine import Compose
+from adapters.command.compose.output import ERRORS, explain
+from adapters.command.compose.plan import refuse_risks
+from adapters.command.compose.transfer.acceptance import plan_arrival
+from adapters.command.compose.transfer.channel import Channel
+from adapters.command.compose.transfer.checks import without_risks_of
+from adapters.command.compose.transfer.dialogue import target_state
+from adapters.command.compose.transfer.messages import Accept, Offer, OpenProject
+from adapters.command.compose.transfer.progress import report
+from adapters.command.compose.transfer.session import Session, fail_on_interrupts
+from adapters.command.compose.workspace import Workspace
+from adapters.shared.command_line import Failure
+
+
+def receive() -> int:
+    """Talk to the source on standard input and output, and return the exit status. Raises: Failure."""
+    if sys.stdin.isatty() or sys.stdout.isatty():
+        raise Failure("--receive is not for a terminal: run 'weave compose-up --send-to' on the host that has the data")
+    channel = Channel(sys.stdin.fileno(), os.dup(sys.stdout.fileno()), "the source")
+    # Compose must not write into the channel.
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
+    fail_on_interrupts()
+    try:
+        channel.greet()
+        channel.await_greeting()
+        opening = channel.receive(OpenProject)
+        _enter(opening.directory)
+        workspace = Workspace(Compose(), is_dry_run=opening.options.is_dry_run)
+        with Session(workspace, channel, opening.options) as session:
+            return _take_over(session, channel.receive(Offer))
+    except ERRORS as error:
+        channel.abort(explain(error))
+        return 1
+
+
+def _enter(directory: str) -> None:
+    path = os.path.abspath(os.path.expanduser(directory))
+    try:
+        os.chdir(path)
+    except OSError as error:
+        raise Failure(f"cannot enter {path}: {error.strerror}; name the directory that has the Compose file") from error
+    # Compose names a project after a link to its directory.
+    os.environ["PWD"] = path
+
+
+def _take_over(session: Session, offer: Offer) -> int:
+    request = session.request(offer.words, arriving=offer.names)
+    side = session.survey(request)
+    arrival = plan_arrival(side, session.disk, offer, sets_aside=session.options.sets_aside)
+    plan, me = without_risks_of(side.plan, offer.names), side.situation.me
+    refuse_risks(plan, request)
+    for risk in plan.risks:
+        report(f"forced on {me}: {risk.text}")
+    for text in (*session.workspace.files.notes(), *plan.notes):
+        if text not in offer.notes:
+            report(f"note from {me}: {text}")
+    for warning in arrival.warnings:
+        report(f"WARNING: {warning}")
+    state = target_state(side, arrival, aside_suffix=f".old-{int(time.time())}")
+    session.channel.send(Accept(arrival.wanted, arrival.has_switched, (*map(str, plan.downloads), *state.describe())))
+    if session.options.is_dry_run:
+        return 0
+
+    failures: list[str] = []
+
+    def on_failure(reason: str) -> None:
+        if failures:
+            report(f"WARNING: {me} could not undo all its steps: {reason}")
+        else:
+            # The source restarts the services while this host cleans up.
+            session.channel.abort(reason)
+        failures.append(reason)
+
+    session.run(side, state, on_failure)
+    return 1 if failures else 0

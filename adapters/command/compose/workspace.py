@@ -1,0 +1,46 @@
+"""Opens the project in the current directory for one run of `weave compose-up`."""
+
+from __future__ import annotations
+
+from adapters.command.compose import agent, env_update
+from adapters.command.compose.engine import Compose, Daemon
+from adapters.command.compose.files import ENV, ProjectFiles, enter_project_directory
+from adapters.command.compose.host_directory import host_file
+from adapters.command.compose.output import note
+from adapters.command.compose.plan import Plan, Request, plan_undo, plan_up
+from adapters.command.compose.runner import Runner
+from adapters.command.compose.situation import Situation
+from adapters.command.compose.survey import Surveyor, read_project
+from adapters.shared.command_line import Failure
+
+
+class Workspace:
+    """A project with its files, Compose and Docker. Raises: Failure, ComposeError, AgentError, OSError."""
+
+    def __init__(self, compose: Compose, *, is_dry_run: bool) -> None:
+        self.compose, self.daemon = compose, Daemon()
+        enter_project_directory()
+        if is_dry_run and env_update.is_interrupted(ENV):
+            raise Failure(f"an earlier run was interrupted while it wrote {ENV}: repeat it, without --dry-run")
+        note(*env_update.recover(ENV))
+        self.files = ProjectFiles(compose)
+        self.project = read_project(compose, self.files.own)
+        if self.project.is_partial:
+            note("all profiles together are invalid, so only the services of those in COMPOSE_PROFILES are placed")
+        self.transfer_file = host_file(self.project.name).with_suffix(".transfer")
+        """It exists while a move from this host is unfinished."""
+        self._surveyor = Surveyor(compose, self.daemon, self.files, self.project)
+
+    def plan_up(self, request: Request) -> tuple[Plan, Situation]:
+        """Plan a placement for the current state."""
+        situation = self._surveyor.situation(agent.hosts())
+        return plan_up(self.project, situation, request), situation
+
+    def plan_undo(self, request: Request) -> tuple[Plan, Situation]:
+        """Plan the return to Docker's own networks."""
+        situation = self._surveyor.situation([])
+        return plan_undo(self.project, situation, request), situation
+
+    def runner(self, situation: Situation) -> Runner:
+        """Return what executes the steps of a plan."""
+        return Runner(self.compose, self.daemon, self.files, self.project, situation.me)

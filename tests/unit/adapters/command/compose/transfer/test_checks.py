@@ -1,0 +1,158 @@
+"""What both hosts of a transfer decide before a service stops. It moves from `a` to `b`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import pytest
+
+from adapters.command.compose.data import Storage
+from adapters.command.compose.plan import Request, plan_up
+from adapters.command.compose.project import Project
+from adapters.command.compose.situation import Image
+from adapters.command.compose.transfer.acceptance import Action, Arrival, plan_arrival
+from adapters.command.compose.transfer.checks import Side, identify
+from adapters.command.compose.transfer.messages import Hello, Offer
+from adapters.command.compose.transfer.offer import Departure, plan_departure
+from adapters.command.compose.transfer.storage import Content, Inspection
+from adapters.command.compose.transfer.unfinished import is_still_needed
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.storage import HostPath
+from tests.unit.adapters.command.compose.situations import (
+    HOSTS,
+    NAMED,
+    PATHS,
+    after,
+    bind,
+    container,
+    on,
+    plan,
+    shop,
+    situation,
+)
+
+A, B, C = HOSTS
+FILES = Inspection(Content.DIRECTORY, size_bytes=5_000_000, free_bytes=9_000_000, inode="1")
+OTHER_FILES, NOTHING = replace(FILES, inode="2"), Inspection(Content.MISSING, free_bytes=9_000_000)
+DB = container("db", volume="shop_data")._replace(image_name="db", image="build1")
+SECOND = {"type": "bind", "source": "/srv/db", "target": "/second"}
+CONFIGURED = shop(db={"volumes": [NAMED, SECOND | {"read_only": True}]})
+
+
+@dataclass
+class FakeReader:
+    inspection: Inspection
+    contents: str = "same"
+
+    def inspect(self, _storage: Storage) -> Inspection:
+        return self.inspection
+
+    def digest(self, _storage: Storage) -> str:
+        return self.contents
+
+
+def side(hosts: list, project: Project | None, existing: tuple[str, ...], **fields: object) -> Side:
+    project = project or shop()
+    paths = PATHS | {path: HostPath(path) for path in ("/shop", "/srv/db/wal")}
+    known = situation(
+        **{"me": hosts[0].name, "hosts": hosts, "images": {"db": Image("build1")}, "paths": paths} | fields
+    )
+    planned = plan_up(project, known, Request(["b", "a=web"]))
+    return Side(project, known, planned, hosts[1], None, known.containers, existing, "x86_64")
+
+
+def depart(project: Project | None = None, disk: Inspection = FILES, **fields: object) -> Departure:
+    source = side([A, B, C], project, ("/srv/db",), **{"containers": [DB]} | fields)
+    return plan_departure(source, FakeReader(disk), "the command")
+
+
+def arrive(
+    project: Project | None = None, disk: Inspection = NOTHING, offer: Offer | None = None, **fields: object
+) -> Arrival:
+    target = side([B, A, C], project, (), **fields)
+    return plan_arrival(target, FakeReader(disk), offer or depart().offer, sets_aside=False)
+
+
+def with_second(source: str) -> Project:
+    return shop(db={"volumes": [NAMED, SECOND, SECOND | {"source": source, "target": "/third"}]})
+
+
+BACKUP = container("backup", "other", volume="shop_data")
+PUBLISHER = container("proxy", "other")._replace(published_ports={"80/tcp": ("5432",)})
+REFUSALS = {
+    "connected a to itself": lambda: identify(Hello(A.peer, "shop"), "shop", HOSTS),
+    "no member of this network": lambda: identify(Hello("stranger", "shop"), "shop", HOSTS),
+    "has the project blog, not shop": lambda: identify(Hello(B.peer, "blog"), "shop", HOSTS),
+    "moves no data from a to b": lambda: depart(**after("b a=web")),
+    "c may have newer data": lambda: depart(**on("c")),
+    "does not have the volume shop_data": lambda: depart(disk=NOTHING),
+    "also in use by other-backup-1": lambda: depart(containers=[DB, BACKUP]),
+    "each have their own data": lambda: depart(containers=[DB, container("db", volume="e" * 64)]),
+    "contains the project itself": lambda: depart(with_second("/shop")),
+    "/srv/db/wal is nested in the directory /srv/db": lambda: depart(with_second("/srv/db/wal")),
+    "nested mount at /srv/db/nas": lambda: depart(disk=replace(FILES, inner_mounts=("/srv/db/nas",))),
+    "c may have newer data of db": lambda: arrive(**on("c", state="unreachable")),
+    "b already has db": lambda: arrive(containers=[DB]),
+    "has the image db:2 here, and db on a": lambda: arrive(shop(db={"volumes": [NAMED], "image": "db:2"})),
+    "would not start here": lambda: arrive(Project(shop().config, active=["web"])),
+    "mounts no data at /data here": lambda: arrive(shop(db={})),
+    "mounts data at /second only here": lambda: arrive(shop(db={"volumes": [NAMED, SECOND]})),
+    "/srv/db, which is missing here": lambda: arrive(CONFIGURED, offer=depart(CONFIGURED).offer),
+    "port 5432, which other-proxy-1 has": lambda: arrive(
+        shop(db={"volumes": [NAMED], "ports": [{"published": "5432"}]}), containers=[PUBLISHER]
+    ),
+    "is in use by other-backup-1": lambda: arrive(containers=[BACKUP]),
+    "has driver options": lambda: arrive(shop(volume={"driver_opts": {"type": "ext4", "device": "/dev/sdb"}})),
+    "on a disk that a shares": lambda: arrive(shop(db=bind("/srv/db")), FILES),
+    "5.0 MB are needed, and 4.0 MB are free": lambda: arrive(disk=replace(NOTHING, free_bytes=4_000_000)),
+}
+
+
+@pytest.mark.parametrize("message", REFUSALS)
+def test_a_move_that_cannot_work_is_refused(message: str) -> None:
+    with pytest.raises(Failure, match=message):
+        REFUSALS[message]()
+
+
+def test_existing_files_are_refused() -> None:
+    with pytest.raises(Failure, match="add --set-aside"):
+        arrive(disk=OTHER_FILES)
+
+
+def test_the_targets_own_files_decide_where_data_goes() -> None:
+    (slot,) = arrive(shop(db=bind("/srv/media"))).slots
+    assert (slot.storage.source, slot.action) == ("/srv/media", Action.CREATE)
+
+
+def test_another_build_or_architecture_only_gets_a_warning() -> None:
+    assert arrive(shop(db={"volumes": [NAMED], "image": "docker.io/library/db:latest"})).warnings == []
+    offer = replace(depart().offer, architecture="aarch64")
+    architecture, build = arrive(offer=offer, images={"db": Image("build2")}).warnings
+    assert "a has aarch64" in architecture
+    assert "another build" in build
+
+
+def test_the_image_that_has_written_the_data_counts_after_an_edit() -> None:
+    assert depart(shop(db={"volumes": [NAMED], "image": "db:2"})).offer.services[0].image == "db"
+
+
+def test_a_detached_anonymous_volume_is_named_and_the_rest_is_sent() -> None:
+    project = shop(db={"volumes": [NAMED, {"type": "volume", "target": "/cache"}]})
+    departure = depart(project, containers=[], **after("a", project))
+    assert [storage.source for storage in departure.storage] == ["shop_data"]
+    assert "/cache is not copied" in departure.warnings[0]
+    assert arrive(project, offer=departure.offer).wanted == (0,)
+
+
+@pytest.mark.parametrize(
+    ("before", "words", "state", "is_needed"),
+    [
+        ("b a=", "b a=", "stopped", True),
+        ("b a=", "b a=", "ready", False),
+        ("b a=", "a", "stopped", False),
+        ("a", "a", "stopped", False),
+    ],
+)
+def test_a_record_stays_while_the_service_may_run_nowhere(before: str, words: str, state: str, is_needed: bool) -> None:
+    fields = after(before) | on("b", state=state, peer=B.peer)
+    assert is_still_needed(depart().record, plan(words, **fields), situation(**fields)) is is_needed
