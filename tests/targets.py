@@ -95,6 +95,10 @@ TARGETS = {
         "tests/docker/test_package_beside_weave_net.py",
         "tests/kubernetes/test_add_on_migration.py",
         "tests/sim/test_migration.py",
+        # Moves of data between hosts, with faults.
+        "tests/docker/versions/test_compose_up_transfer.py",
+        "tests/docs/test_compose_transfer.py",
+        "tests/laws/test_compose_transfer_laws.py::test_all_kinds_of",
         # Other clients, modes of Docker and applications.
         "tests/docker/test_image.py",
         "tests/docker/test_proxy_clients.py",
@@ -141,12 +145,14 @@ OLDER_VERSIONS = {
 LONG = (
     "tests/docker/versions/test_compose_up.py",
     "tests/docker/versions/test_compose_up_data.py",
+    "tests/docker/versions/test_compose_up_transfer.py",
     "tests/docker/versions/test_compose_up_updates.py",
     "tests/chaos/test_fixed_seeds.py",
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docker/test_saved_config.py",
     "tests/docs/test_compose.py",
+    "tests/docs/test_compose_transfer.py",
     "tests/docs/test_examples.py",
     "tests/docs/test_home_and_server.py",
     "tests/docs/test_readme.py",
