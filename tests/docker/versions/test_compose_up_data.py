@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import contextlib
 import json
 import re
@@ -16,27 +15,12 @@ from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
 from tests.docker.versions.docker_pair import Pair
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.remote_shell import install_remote_shell
 from tests.laws.compose_model import ANONYMOUS, ModelHost
 from tests.support.applications import applications_image
-from tests.support.busybox import IMAGE
 from tests.support.docker_host import eventually
 
 PSQL = "docker exec pg-db-1 /usr/lib/postgresql/15/bin/psql -h 127.0.0.1 -U shop -At postgres -c"
-SSH = 'ssh() { shift; printf %s "$*" >/tmp/command; base64 >/tmp/input; }; rm -f /tmp/command'
-"""The hosts share no files or processes, so the test carries the command and its input across."""
-
-
-def printed_commands(message: str) -> list[str]:
-    return [line for line in message.splitlines() if line.startswith("  ")]
-
-
-def copy_succeeds(command: str, source: Directory, target: Directory) -> bool:
-    source(f"{SSH}; {command}")
-    data = base64.b64decode(source("cat /tmp/input"))
-    target.host("sh", "-ec", "cat >/tmp/input", data=data)
-    result = target.try_run(f"{source('cat /tmp/command')} </tmp/input")
-    assert result.returncode == 0 or "the target has files" in result.stdout, result
-    return result.returncode == 0
 
 
 def rows(directory: Directory, statement: str = "SELECT 1") -> str:
@@ -56,27 +40,20 @@ def test_postgresql_keeps_its_rows_through_a_correction_a_move_and_a_move_back(p
     a, b = on_both(pair, "pg", {"db": db, "web": IDLE}, volumes={"data": {}})
     for directory in (a, b):
         directory.host("docker", "import", "-", "applications", data=applications_image("python3*"))
-        directory(f"docker tag {IMAGE} busybox; docker compose up -d")
+        directory("docker compose up -d")
     assert rows(a, "CREATE TABLE orders AS SELECT generate_series(1, 1000)") == "1000"
 
     # The second database on b is a mistake.
     a("weave compose-up $A=db $B")
     eventually(lambda: "Copy nothing" in b.refusal("weave compose-up $A=db $B"))
-    assert printed_commands(b.refusal("weave compose-up $A=db $B")) == []
     assert "forced: db would use its data on" in b("weave compose-up --force $A=db $B 2>&1")
     assert (rows(a), b.host.running()) == ("1000", ["pg-web-1"])
 
+    install_remote_shell(pair)
     for source, target, words, count in ((a, b, "$B=db $A", "1001"), (b, a, "$A=db $B", "1002")):
         rows(source, "INSERT INTO orders VALUES (0)")
-        eventually(lambda: printed_commands(source.refusal(f"weave compose-up {words}")))  # noqa: B023
-        stop, copy, set_aside = printed_commands(source.refusal(f"weave compose-up {words}"))
-        source(stop)
-        assert not copy_succeeds(copy, source, target), "the target has an older database"
         assert "would move" in target.refusal(f"weave compose-up {words}")
-        target(set_aside)
-        assert copy_succeeds(copy, source, target)
-        (on_the_other,) = printed_commands(source(f"weave compose-up --force {words}"))
-        target(on_the_other)
+        source(f"weave compose-up --send-to other:/var/lib/pg --set-aside {words}")
         assert rows(target) == count
     assert re.fullmatch(r"pg_data\npg_data\.old-\d+", a("docker volume ls -q -f name=pg_"))
 
@@ -94,12 +71,10 @@ def test_a_directory_outside_the_project_stays_with_its_service_wherever_the_com
     assert a("ls -A . /var/lib/weave-compose; docker ps -q; docker network ls -q") == before
 
     a("docker compose down")
-    eventually(lambda: "docker stop" not in a.refusal("weave compose-up $B=db $A"))
-    copy, _ = printed_commands(a.refusal("weave compose-up $B=db $A"))
-    for directory in (a, b):
-        directory(f"docker tag {IMAGE} busybox")
-    assert copy_succeeds(copy, a, b)
-    assert b("weave compose-up --force $B=db $A >&2; docker exec srv-db-1 cat /data/rows") == "orders"
+    assert "repeat this command with --send-to" in a.refusal("weave compose-up $B=db $A")
+    install_remote_shell(pair)
+    a("weave compose-up --send-to other:/var/lib/srv $B=db $A")
+    assert b("docker exec srv-db-1 cat /data/rows") == "orders"
 
 
 STARTS = {
