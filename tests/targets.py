@@ -119,6 +119,7 @@ TARGETS = {
         "tests/sim/test_gossip.py",
         "tests/sim/test_message_text.py",
         "tests/sim/test_mutants.py",
+        "tests/sim/test_restored_facts.py",
         "tests/sim/test_seeds.py",
         "tests/sim/test_shrink.py",
         "tests/sim/test_soak.py",
