@@ -11,8 +11,8 @@ Files may be edited by hand or come from other versions, so every field is valid
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
-from dataclasses import fields, is_dataclass, replace
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import is_dataclass, replace
 from typing import Any, TypeVar, cast, get_args
 
 from core.formats.parse_errors import parse_error_text
@@ -70,7 +70,7 @@ def resolved(scenario: Scenario) -> Scenario:
     """Validate a scenario from a script like a file, and replace nicknames with indices. Raises: ScenarioError."""
     settings, steps = _read_settings(_settings_record(scenario)), []
     nicknames = [host.nickname for host in settings.hosts]
-    if not isinstance(scenario.steps, tuple | list):
+    if not isinstance(scenario.steps, Sequence):
         raise ScenarioError(f"field 'steps': expected a tuple, found {scenario.steps!r}")
     for index, step in enumerate(scenario.steps):
         path = f"steps[{index}]"
@@ -180,21 +180,34 @@ def _numbers_in(record: Any, path: str) -> Iterator[tuple[str, int]]:
 
 def _step_record(step: Step) -> dict[str, object]:
     """Return a step as one flat object, in which `do` names the action."""
-    return {"at_ms": step.at_ms, "do": step_name(step.action), **_plain(step.action)}
+    return {"at_ms": _plain(step.at_ms), "do": step_name(step.action), **_plain(step.action)}
 
 
 def _settings_record(scenario: Scenario) -> dict[str, object]:
     """Return everything that a file has of a scenario, except its steps."""
+    # A run uses the seed only as text, so a script may pass a number.
+    scenario = replace(scenario, seed=str(scenario.seed))
     names = (name for name in field_types(Scenario) if name not in ("steps", "may_skip"))
-    return {name: _plain(getattr(scenario, name)) for name in names}
+    return {name: _plain(getattr(scenario, name), field_types(Scenario)[name]) for name in names}
 
 
-def _plain(value: object) -> Any:
-    """Convert a value of any type as far as possible to what JSON has. Any: the result has not been validated."""
+def _plain(value: object, hint: object = None) -> Any:
+    """Convert a value of any type as far as possible to what JSON has. Any: the result has not been validated.
+
+    `hint` is the type of its field. Scripts may pass equivalent values, such as a set for a tuple, or 2e3 for 2000.
+    """
     if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _plain(getattr(value, field.name)) for field in fields(value)}
-    if isinstance(value, tuple | list | range):
+        hints = field_types(type(value))
+        return {name: _plain(getattr(value, name), hints[name]) for name in hints}
+    if isinstance(value, set | frozenset):
+        # The order of a set of strings differs between processes.
+        return sorted(map(_plain, value), key=repr)
+    if isinstance(value, Collection) and not isinstance(value, str | bytes | dict):
         return [_plain(item) for item in value]
+    if hint is bool and value in (0, 1):
+        return bool(value)
+    if isinstance(value, float) and value.is_integer():
+        return int(value)
     return GAP if value is ... else value
 
 

@@ -62,3 +62,10 @@ def test_nicknames_stand_for_indices_in_scripts_and_files() -> None:
 def test_file_may_have_steps_that_never_apply() -> None:
     report = play(load(dump(replace(SCENARIO, steps=(Step(100, Detach(0, "web")),)))))
     assert (report.violation, len(report.skipped)) == ("", 1)
+
+
+def test_script_may_pass_equivalent_python_values() -> None:
+    plain = replace(SCENARIO, steps=(WEB, Step(200, Split((1,)))))
+    hosts = [HostSpec("ann", fastdp=1), HostSpec("bob", {"ann": None}.keys())]
+    loose = replace(plain, seed=1, hosts=hosts, until_ms=1e3, steps=[WEB, Step(0.2 * 1000, Split({1}))])
+    assert play(loose) == play(plain)
