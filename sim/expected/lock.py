@@ -17,6 +17,8 @@ class IssuedInvitation:
     is_reusable: bool
     expires_ms: int = 0
     """On the wall clock; 0 until the issuer has received the request."""
+    is_refused: bool = False
+    """Whether the issuer has refused the request, or has exited before it responded."""
     used_by: str = ""
     """The first host key whose admission with it has reached a disk."""
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from core import events
+from core.effects import Answer, Ok
 from core.facts.types import HostKeyRecord
 from core.membership.lock.saved_state import SavedAccessList
 from core.protocol.credentials import Credentials
@@ -89,12 +90,19 @@ class Invite(HostAction):
         def start_lifetime() -> None:
             issued.expires_ms = host.clock.at(simulation.world.now_us).wall_ms + self.lifetime_ms
 
+        def answered(answer: Answer | None) -> None:
+            issued.is_refused = answer is None or not isinstance(answer.reply, Ok)
+
         # A paused agent issues the invitation when it resumes, and only then does the operator get the token.
         if host.is_paused:
             host.backlog.append(start_lifetime)
         else:
             start_lifetime()
-        return simulation.operate(host, events.CreateInvitation(name, self.reusable, self.lifetime_ms))
+        request = simulation.new_request(host, "", "operate")
+        simulation.on_reply[host.index, request] = answered
+        command = events.CreateInvitation(name, self.reusable, self.lifetime_ms)
+        simulation.world.apply(host, events.CommandReceived(request, command))
+        return True
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"issue {'reusable ' if self.reusable else ''}invitation {self.invitation}"
@@ -133,7 +141,10 @@ class Revoke(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Join(HostAction):
-    """`weave stop`, then `weave launch --join` with a token. The host keeps its disk."""
+    """`weave stop`, then `weave launch --join` with a token. The host keeps its disk.
+
+    If `weave invite` has failed, it has printed no token. Only a host that need not converge then tries a forged one.
+    """
 
     target: HostIndex
     """The host whose address is in the token."""
@@ -146,6 +157,8 @@ class Join(HostAction):
         host, name = simulation.world.hosts[self.host], _invitation_id(self.invitation) if self.invitation else ""
         issued = simulation.lock.invitations.get(name)
         if not simulation.scenario.host_keys or (name and issued is None) or host.disk.is_read_only:
+            return False
+        if issued is not None and issued.is_refused and self.host in simulation.scenario.members():
             return False
         simulation.world.crash(host, power=False)
         host.config = replace(

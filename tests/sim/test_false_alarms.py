@@ -1,0 +1,17 @@
+"""Tests that I30 demands nothing that the manual does not promise."""
+
+from __future__ import annotations
+
+from sim import HostSpec, Scenario, Step, play
+from sim.actions import Invite, Join
+
+NAMES = ("relay", "ann", "bob", "cid")
+HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
+
+
+def test_member_cannot_join_with_an_invitation_that_was_never_issued() -> None:
+    steps = (Step(0, Invite("ann", 1)), Step(500, Join("ann", "relay", 1)))
+    report = play(Scenario("1", HOSTS[:2], "10.32.0.0/24", "seed", 5_000, steps, password=True, host_keys=True))
+    assert not report.violation
+    assert len(report.refused) == 1
+    assert [step.at_ms for step in report.skipped] == [500]
