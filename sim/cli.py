@@ -10,6 +10,7 @@ import argparse
 import os
 import sys
 import time
+import warnings
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -25,6 +26,7 @@ from sim.explore.dask_cluster import Cluster
 from sim.explore.local_workers import EngineError
 from sim.explore.progress import Progress
 from sim.explore.results import Ledger, LedgerError, headline
+from sim.mistakes import ScenarioWarning, expectation_mistakes
 from sim.recording import replay_recording
 from sim.report.host_status import summary
 from sim.report.picture.drawing import TooManyHostsError
@@ -58,7 +60,9 @@ def main(argv: Sequence[str]) -> int:
     except SystemExit as end:
         return 1 if end.code else 0
     try:
-        status: int = args.action(args)
+        # `_load` prints these warnings, with the name of the file.
+        with warnings.catch_warnings(action="ignore", category=ScenarioWarning):
+            status: int = args.action(args)
     except (Failure, LedgerError, EngineError) as error:
         print(f"weave sim: {error}", file=sys.stderr)
         return 1
@@ -281,11 +285,14 @@ def _load(path: Path) -> Scenario:
     if data.startswith(RECORDING):
         raise Failure(f"{path} is a recording of one agent, not a scenario: use 'weave sim replay'")
     try:
-        return load(text_of(data))
+        scenario = load(text_of(data))
     except UnicodeDecodeError as error:
         raise Failure(f"{path} is neither a scenario nor a recording: invalid text at byte {error.start}") from error
     except ScenarioError as error:
         raise Failure(f"{path}: {error}") from error
+    for mistake in expectation_mistakes(scenario):
+        print(f"weave sim: warning: {path}: {mistake}", file=sys.stderr)
+    return scenario
 
 
 def _write(path: Path, scenario: Scenario) -> None:

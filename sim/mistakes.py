@@ -3,18 +3,21 @@
 A run skips a step that does not apply at its time. That is right for a step whose host happens to be down, but not for
 one that can never apply, such as the detach of a mistyped container. `sim.run.play` calls `check_intent` after
 `sim.scenario_file` has checked types and values. Files and shrunk scenarios may have such steps (`Scenario.may_skip`).
+An expectation that can never match is only a warning in those, because earlier versions have accepted it.
 """
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import fields
 
 from core.types import address_of, cidr_of
 from sim import actions
-from sim.action import Action, HostIndex
+from sim.action import Action, ActionCategory, HostIndex
 from sim.faults.links import LinkAction
-from sim.scenario import REACHES, Expectation, Scenario, has_wildcard
+from sim.line_forms import can_match, forms_of
+from sim.scenario import PARTS, REACHES, WILDCARD, Expectation, Scenario, has_wildcard
 from sim.scenario_file import ScenarioError
 from sim.world.tunnels import TRANSPORTS
 
@@ -33,27 +36,70 @@ PARSERS: dict[tuple[type[Action], str], Callable[[str], object]] = {
 }
 """The fields that hold an address."""
 ALLOWANCES_NEEDED = {actions.Reinstall: "two-rings", actions.IgnoreFsync: "lying-fsync"}
+PLAIN_REQUESTS = (
+    *(actions.Attach, actions.Detach, actions.ExitContainer, actions.LabelContainer),
+    *(actions.AllocateAddresses, actions.AllocateInSubnet, actions.ClaimAddress, actions.ReleaseAddresses),
+    *(actions.ApplyPolicy, actions.RemovePolicy),
+    *(actions.ConnectTo, actions.ForgetTarget, actions.RemovePeers),
+)
+"""The requests that create no holder of addresses and no DNS name, except for the containers that they name."""
+
+Containers = dict[HostIndex | None, dict[str, None]]
+"""The names of containers and other holders of addresses, by host."""
 
 
-def check_intent(scenario: Scenario) -> None:
-    """Check that each step can apply, and that each expectation can fail. Raises: ScenarioError."""
+class ScenarioWarning(UserWarning):
+    """A scenario from a file or a report has an expectation that tests nothing."""
+
+
+def check_intent(scenario: Scenario, *, has_generated_steps: bool) -> None:
+    """Check that each step can apply, and that each expectation can match. Raises: ScenarioError."""
+    if not scenario.may_skip:
+        _check_steps(scenario)
+    for mistake in expectation_mistakes(scenario, has_generated_steps=has_generated_steps):
+        if not scenario.may_skip:
+            raise ScenarioError(mistake)
+        # The warning points at the caller of `play`.
+        warnings.warn(mistake, ScenarioWarning, stacklevel=4)
+
+
+def expectation_mistakes(scenario: Scenario, *, has_generated_steps: bool = False) -> Iterator[str]:
+    """Describe each expectation whose result does not depend on the run."""
+    containers: Containers = {}
+    for step in scenario.steps:
+        _add_containers(containers, step.action)
+    nicknames = [host.nickname for host in scenario.hosts]
+    names = dict.fromkeys(name for known in containers.values() for name in known)
+    are_names_known = not has_generated_steps and all(_derives_no_names(step.action) for step in scenario.steps)
+    forms = forms_of(nicknames, names if are_names_known else None)
+    for index, expectation in enumerate(scenario.expect):
+        part, pattern, field = expectation.part, expectation.shows, f"field 'expect[{index}].shows'"
+        if not expectation.hosts:
+            yield f"field 'expect[{index}].hosts': expected at least one host"
+        elif not pattern or WILDCARD.fullmatch(pattern):
+            continue
+        elif part == "reaches" and (problem := next(_reaches_mistakes(expectation, containers), "")):
+            yield f"{field}: {problem}"
+        elif part in forms and not can_match(pattern, forms[part]):
+            yield (
+                f"{field}: {pattern!r} can never match a whole line of {part!r} ({PARTS[part]}); "
+                "check the spelling of names, and write '...' for the rest of the line"
+            )
+
+
+def _check_steps(scenario: Scenario) -> None:
     nicknames = tuple(host.nickname for host in scenario.hosts)
     for index, nickname in enumerate(nicknames):
         if nickname in nicknames[:index]:
             raise ScenarioError(f"field 'hosts[{index}].nickname': expected a unique name, found {nickname!r} twice")
-    containers: dict[HostIndex | None, dict[str, None]] = {}
+    containers: Containers = {}
     for index, step in enumerate(scenario.steps):
-        known = containers.setdefault(step.action.place, {})
-        if isinstance(step.action, CREATORS):
-            known.update(dict.fromkeys(name for _, name in _containers_in(step.action)))
+        _add_containers(containers, step.action)
         if step.at_ms >= scenario.until_ms:
             problem = f"expected a time before until_ms, {scenario.until_ms}, found {step.at_ms}"
             raise ScenarioError(f"field 'steps[{index}].at_ms': {problem}")
-        for field, problem in _step_mistakes(scenario, step.action, known):
+        for field, problem in _step_mistakes(scenario, step.action, containers[step.action.place]):
             raise ScenarioError(f"field 'steps[{index}]{field}' ({type(step.action).__name__}): {problem}")
-    for index, expectation in enumerate(scenario.expect):
-        for field, problem in _expectation_mistakes(expectation, containers):
-            raise ScenarioError(f"field 'expect[{index}].{field}': {problem}")
 
 
 def _step_mistakes(scenario: Scenario, action: Action, known: Collection[str]) -> Iterator[tuple[str, str]]:
@@ -78,21 +124,29 @@ def _step_mistakes(scenario: Scenario, action: Action, known: Collection[str]) -
         yield "", f"this is outside the fault model: add {allowance!r} to the scenario's 'allow'"
 
 
-def _expectation_mistakes(
-    expectation: Expectation, containers: dict[HostIndex | None, dict[str, None]]
-) -> Iterator[tuple[str, str]]:
-    if not expectation.hosts:
-        yield "hosts", "expected at least one host"
-    if expectation.part != "reaches" or not expectation.shows:
-        return
+def _reaches_mistakes(expectation: Expectation, containers: Containers) -> Iterator[str]:
     source, arrow, target = expectation.shows.partition(REACHES)
     if not arrow and (expectation.shows.strip(".…") or not has_wildcard(expectation.shows)):
-        yield "shows", f"expected 'CONTAINER{REACHES}CONTAINER', found {expectation.shows!r}"
+        yield f"expected 'CONTAINER{REACHES}CONTAINER', found {expectation.shows!r}"
     everywhere = [name for names in containers.values() for name in names]
     ends = [(source, list(containers.get(host, ()))) for host in expectation.hosts] + [(target, everywhere)]
     for name, known in ends if arrow else ():
         if name not in known and not has_wildcard(name):
-            yield "shows", f"expected one of the containers {_listed(known)}, found {name!r}"
+            yield f"expected one of the containers {_listed(known)}, found {name!r}"
+    if source == target and everywhere.count(source) == 1:
+        yield f"expected two different containers, found {source!r} twice"
+
+
+def _derives_no_names(action: Action) -> bool:
+    """Return whether the fields of an action have all names that it introduces. A script's own action may not."""
+    is_built_in = type(action) in actions.ACTIONS.values()
+    return is_built_in and (action.tone is not ActionCategory.USE or isinstance(action, PLAIN_REQUESTS))
+
+
+def _add_containers(containers: Containers, action: Action) -> None:
+    known = containers.setdefault(action.place, {})
+    if isinstance(action, CREATORS):
+        known.update(dict.fromkeys(name for _, name in _containers_in(action)))
 
 
 def _containers_in(action: Action) -> Iterator[tuple[str, str]]:

@@ -170,8 +170,7 @@ def checked(scenario: Scenario, profile: str = "") -> Scenario:
     if profile and profile not in PROFILES:
         raise ScenarioError(f"profile: expected one of {', '.join(PROFILES)}, found {profile!r}")
     scenario = resolved(scenario)
-    if not scenario.may_skip:
-        check_intent(scenario)
+    check_intent(scenario, has_generated_steps=bool(profile))
     return scenario
 
 

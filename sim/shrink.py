@@ -10,6 +10,7 @@ Source: delta debugging (Zeller and Hildebrandt, 2002); the shrink passes of Hyp
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,6 +18,7 @@ from typing import Any, TypeVar
 
 from core.ordered_set import OrderedSet
 from sim.explore.results import CRASH
+from sim.mistakes import ScenarioWarning
 from sim.scenario import EXPECTATION_LABEL, Scenario
 from sim.scenario_file import ScenarioError, check, resolved
 from sim.shrink_candidates import (
@@ -154,7 +156,9 @@ class _Search:
             raise _RunLimitReached
         self.runs += 1
         self.known.add(candidate)
-        violation = self.fails(candidate)
+        # A candidate may have lost the step that creates a container of an expectation.
+        with warnings.catch_warnings(action="ignore", category=ScenarioWarning):
+            violation = self.fails(candidate)
         if not violation or kind_of(violation) != self.kind:
             return False
         self.best, self.violation = candidate, violation

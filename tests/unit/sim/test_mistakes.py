@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
-from sim import Expectation, HostSpec, Scenario, ScenarioError, Step, dump, load, play, show
+from sim import Expectation, HostSpec, Scenario, ScenarioError, Step, cli, dump, load, play, show
 from sim.actions import Attach, Block, Cut, Detach, Heal, Reinstall, Split
+from sim.mistakes import ScenarioWarning
 
 WEB = Step(100, Attach("ann", "web"))
 SCENARIO = Scenario("1", (HostSpec("ann"), HostSpec("bob", ("ann",))), "10.32.0.0/24", "seed", 1_000, (WEB,))
@@ -47,6 +49,10 @@ def test_mistake_in_a_step_names_the_step_and_the_valid_values(step: Step, messa
         (Expectation(500, ("ann",), "reaches", "web -> bd", never=True), "containers web, found 'bd'"),
         (Expectation(500, ("bob",), "reaches", "web -> ...", never=True), "there is none, found 'web'"),
         (Expectation(500, ("ann",), "reaches", "web", never=True), "expected 'CONTAINER -> CONTAINER'"),
+        (Expectation(500, ("ann",), "reaches", "web -> web", never=True), "two different containers"),
+        (Expectation(500, ("ann",), "names", "web.weave.local", never=True), "can never match .*NAME ADDRESSES"),
+        (Expectation(500, ("ann",), "names", "wbe.weave.local...", never=True), "can never match"),
+        (Expectation(500, ("ann",), "connections", "bob"), "can never match .*HOST STATE DETAILS"),
     ],
 )
 def test_expectation_that_cannot_fail_is_a_mistake(expectation: Expectation, message: str) -> None:
@@ -69,3 +75,14 @@ def test_script_may_pass_equivalent_python_values() -> None:
     hosts = [HostSpec("ann", fastdp=1), HostSpec("bob", {"ann": None}.keys())]
     loose = replace(plain, seed=1, hosts=hosts, until_ms=1e3, steps=[WEB, Step(0.2 * 1000, Split({1}))])
     assert play(loose) == play(plain)
+
+
+def test_expectation_that_cannot_match_is_a_warning_in_a_file(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = tmp_path / "scenario.json"
+    path.write_text(dump(replace(SCENARIO, expect=(Expectation(500, ("ann",), "connections", "bob", never=True),))))
+    with pytest.warns(ScenarioWarning, match="'bob' can never match"):
+        assert not play(load(path.read_text())).violation
+    assert cli.main(["replay", str(path)]) == 0
+    assert capsys.readouterr().err.startswith(f"weave sim: warning: {path}: field 'expect[0].shows': 'bob' can never")
