@@ -18,7 +18,7 @@ import traceback
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from html import escape
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from core.config import Config, Recovered
 from core.kernel.objects import FASTDP, SLEEVE
@@ -37,7 +37,7 @@ from sim.generate import PROFILES as PROFILES
 from sim.generate import draw
 from sim.mistakes import check_intent
 from sim.recovery import RecoveryTimer
-from sim.scenario import Scenario, Step
+from sim.scenario import Expectation, Scenario, Step
 from sim.scenario_file import ScenarioError, resolved
 from sim.simulation import Simulation
 from sim.world.releases import install
@@ -86,6 +86,14 @@ class Script:
         """Yield the next step's action."""
         self._index += 1
         yield self._steps[self._index - 1].action
+
+
+class CheckedExpectation(NamedTuple):
+    """The result of one expectation."""
+
+    at_us: int
+    expectation: Expectation
+    is_met: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,6 +223,10 @@ class Run:
         """The interval between checks of whole stores. Runs of many days use a longer one."""
         self.quiet_snapshot_every_ms = QUIET_MS
         """The same once there has been no step for `QUIET_MS`."""
+        self.expectations: list[CheckedExpectation] = []
+        """Those that have been checked so far."""
+        self.on_probe: Callable[[], None] = lambda: None
+        """Called before each check of connectivity, about once a second."""
         self._has_begun = False
 
     def play(self) -> Report:
@@ -224,13 +236,13 @@ class Run:
             for expectation in self.scenario.expect:
                 if expectation.at_ms < self.scenario.until_ms:
                     self.until(expectation.at_ms)
-                    check_expectation(self.simulation, expectation)
+                    self._expect(expectation)
             self.until(self.scenario.until_ms)
             converged_us = self._settle()
             recovery_ms = self._recovery.stop()
             for expectation in self.scenario.expect:
                 if expectation.at_ms >= self.scenario.until_ms:
-                    check_expectation(self.simulation, expectation)
+                    self._expect(expectation)
             self._stay()
         except Violation as error:
             violation = str(error)
@@ -284,8 +296,18 @@ class Run:
             if not is_step and at_ms >= end_ms:
                 return
 
+    def _expect(self, expectation: Expectation) -> None:
+        """Check an expectation, and record the result. Raises: Violation."""
+        is_met = False
+        try:
+            check_expectation(self.simulation, expectation)
+            is_met = True
+        finally:
+            self.expectations.append(CheckedExpectation(self.world.now_us, expectation, is_met))
+
     def _check(self, at_ms: int) -> None:
         """Run the periodic checks of the safety phase. Raises: Violation."""
+        self.on_probe()
         is_quiet = at_ms - (self._steps[-1].at_ms if self._steps else 0) > QUIET_MS
         if is_quiet and at_ms % self.quiet_snapshot_every_ms:
             self.checks.probe()
@@ -342,8 +364,10 @@ class Run:
         end_us = self.world.now_us + duration_us
         while self.world.now_us + PROBE_US < end_us:
             self.world.run(self.world.now_us + PROBE_US)
+            self.on_probe()
             self.checks.probe()
         self.world.run(end_us)
+        self.on_probe()
 
     def _waiting(self) -> Iterator[str]:
         for host in self.world.hosts:

@@ -17,6 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from core.dns.answer_types import NameAnswers
 from core.dns.records import network_key
 from core.replica import Replica
 from core.types import address_of
@@ -154,10 +155,8 @@ class ConnectivityChecks:
         """Return the name of a container if a host's DNS server is running, but does not have it."""
         if not host.is_serving or "amnesia" in self._simulation.scenario.allow:
             return ""
-        name = user.names[0] if user.names else name_of(user.name)
-        answers = host.served.get(network_key(name) if user.network else name.lower())
         wanted = [address_of(text) for text in user.addresses]
-        return "" if answers is not None and any(answer.address in wanted for answer in answers.hosts) else name
+        return "" if any(answer.address in wanted for answer in dns_answers_of(host, user).hosts) else _dns_name(user)
 
     def _is_partitioned(self, host: Host) -> bool:
         """Return whether a cut separates a host from another that is running."""
@@ -166,3 +165,13 @@ class ConnectivityChecks:
             (host.index, other.index) not in self._paths.since_us and network.is_cut(host.index, other.index)
             for other in self._simulation.up()
         )
+
+
+def dns_answers_of(host: Host, user: User) -> NameAnswers:
+    """Return the records that a host's DNS server has for the first name of a container."""
+    key = network_key(_dns_name(user)) if user.network else _dns_name(user).lower()
+    return host.served.get(key) or NameAnswers(key)
+
+
+def _dns_name(user: User) -> str:
+    return user.names[0] if user.names else name_of(user.name)

@@ -209,7 +209,7 @@ def _peer(_describer: Describer, writer: str, _key: str, body: PeerRecord) -> st
 
 
 def _link(describer: Describer, writer: str, key: str, body: LinkRecord) -> str:
-    state = "is connected to" if body.established else "is connecting to"
+    state = "is connected to" if body.established else "has no working link to"
     return f"{writer} {state} {describer.peer(read_link_key(key))}"
 
 

@@ -29,7 +29,8 @@ from core.protocol.messages import Message
 from core.replica import Replica
 from core.types import LinkId, RequestId, Ticket
 from crdt.fact import Delta
-from sim.action import Action
+from sim.action import Action, ActionCategory
+from sim.report.outages import OutageObserver
 from sim.report.run_log import (
     Asked,
     Began,
@@ -80,6 +81,9 @@ class RunRecorder:
         ] = {}
         # Messages in flight, by receiving end: the time, the sender, the message, and whether the path was down.
         self._in_flight: dict[tuple[int, LinkId], list[tuple[int, int, Message, bool]]] = {}
+        self._expectations = run.expectations
+        self._outages = OutageObserver(run.simulation)
+        run.on_probe = self._outages.sample
         run.world.watcher = self
         run.simulation.on_applied = self.performed
 
@@ -100,11 +104,14 @@ class RunRecorder:
         end_us = now_us if report.violation else min(now_us, faults_end_us + report.converged_ms * 1000)
         entries = sorted([*self._retained, *self._recent], key=attrgetter("at_us"))
         shown = tuple(entry for entry in entries if entry.at_us <= end_us)
-        return RunLog(report, shown, self._recent_count - len(self._recent), faults_end_us, end_us)
+        left_out, outages = self._recent_count - len(self._recent), self._outages.until(end_us)
+        return RunLog(report, shown, left_out, faults_end_us, end_us, outages, tuple(self._expectations))
 
     def performed(self, action: Action) -> None:
         """Record an action, and its effect on connectivity."""
         self._retained.append(Performed(self._now_us, action))
+        if action.tone is not ActionCategory.USE:
+            self._outages.sample()
         cuts = self._cuts_now()
         if cuts != self._cuts:
             self._cuts = cuts

@@ -17,7 +17,7 @@ from core.log_level import LogLevel
 from core.protocol.messages import Message
 from crdt.fact import Fact, Origin
 from sim.action import Action
-from sim.run import Report
+from sim.run import CheckedExpectation, Report
 
 
 class DeliveryStatus(Enum):
@@ -141,6 +141,42 @@ class PathsCut:
     """The source and target of every path that is now down, excluding those that the topology never had."""
 
 
+class OutageKind(Enum):
+    """What fails between two hosts."""
+
+    POWER = "a host is off"
+    TRAFFIC = "no traffic"
+    """Frames between their containers are lost in at least one direction."""
+    ROUTE = "no route"
+    """This is all that can be observed if one of them has no container."""
+    DNS = "not resolved"
+    """The first does not resolve the names of the second."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """An interval in which something failed between two hosts."""
+
+    kind: OutageKind
+    one: int
+    other: int
+    begin_us: int
+    end_us: int
+    """The first sample that succeeded again, or the end of the run."""
+
+    @property
+    def interval_text(self) -> str:
+        """The interval, such as `5.0 s to 26.0 s`."""
+        return f"{self.begin_us / 1_000_000:.1f} s to {self.end_us / 1_000_000:.1f} s"
+
+    def describe(self, names: tuple[str, ...]) -> str:
+        """Describe the outage in one line. `names` are the nicknames of all hosts."""
+        one, other = names[self.one], names[self.other]
+        if self.kind is OutageKind.DNS:
+            return f"{one} does not resolve the names of {other} from {self.interval_text}"
+        return f"{one} and {other} cannot reach each other from {self.interval_text}: {self.kind.value}"
+
+
 Kind = TypeVar("Kind")
 LogEntry = Performed | Began | Ended | Wrote | Sent | Asked | ContainerEnded | Operated | Logged | PathsCut
 
@@ -158,6 +194,9 @@ class RunLog:
     """The end of the safety phase, or the end of the run if that came first."""
     end_us: int
     """The time of convergence, or of the violation."""
+    outages: tuple[Outage, ...]
+    """In the order in which they began. Large networks are not observed."""
+    expectations: tuple[CheckedExpectation, ...]
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -167,3 +206,7 @@ class RunLog:
     def all(self, kind: type[Kind]) -> tuple[Kind, ...]:
         """Return all entries of a kind, in order."""
         return tuple(item for item in self.entries if isinstance(item, kind))
+
+    def outages_between(self, begin_us: int, end_us: int) -> tuple[Outage, ...]:
+        """Return the outages that overlap an interval."""
+        return tuple(outage for outage in self.outages if outage.begin_us <= end_us and outage.end_us >= begin_us)

@@ -34,6 +34,8 @@ from sim.report.run_log import (
 
 LINES_MAX = 4_000
 """Beyond this limit, only the newest lines are shown."""
+OUTAGES_MAX = 24
+"""Further outages are only counted."""
 TEXT_SIZE = 110
 """Maximum characters of facts on a line. Further facts are only counted."""
 ALARMS = (LogLevel.WARNING, LogLevel.ERROR)
@@ -70,9 +72,8 @@ def transcript(log: RunLog, *, from_us: int = 0, until_us: int | None = None, li
     ]
     head = f"{'time':>{TIME_WIDTH}}  {writer.head:<{writer.size}}  event"
     margin = f"{'':>{TIME_WIDTH}}  "
-    return "\n".join(
-        row.rstrip() for row in (*heading(log), "", head, *(f"{margin}({note})" for note in notes), *rows, "")
-    )
+    overview = (*heading(log), *_outage_lines(log, from_us, until_us))
+    return "\n".join(row.rstrip() for row in (*overview, "", head, *(f"{margin}({note})" for note in notes), *rows, ""))
 
 
 def heading(log: RunLog) -> tuple[str, ...]:
@@ -89,6 +90,15 @@ def heading(log: RunLog) -> tuple[str, ...]:
 def time_text(at_us: int) -> str:
     """Format a time, such as `4.123 s`."""
     return f"{at_us // 1_000_000}.{at_us // 1_000 % 1_000:03} s"
+
+
+def _outage_lines(log: RunLog, from_us: int, until_us: int) -> Iterator[str]:
+    outages = log.outages_between(from_us, until_us)
+    if outages:
+        yield from ("", "Outages:")
+    yield from (f"  {outage.describe(log.names)}" for outage in outages[:OUTAGES_MAX])
+    if len(outages) > OUTAGES_MAX:
+        yield f"  ({len(outages) - OUTAGES_MAX:,} later ones are omitted)"
 
 
 class _TranscriptWriter:

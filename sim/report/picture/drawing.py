@@ -12,6 +12,7 @@ from sim.report.picture.drawing_model import DrawingModel, drawing_model_of
 from sim.report.picture.layout import GAP, Strip, strip_of, width_of
 from sim.report.picture.legend import legend
 from sim.report.picture.messages import flag_boxes, messages
+from sim.report.picture.outage_band import outage_band
 from sim.report.picture.style import DRAWING
 from sim.report.picture.svg import text_width, wrapped
 from sim.report.result_text import ResultText, number_word, result_text_of, summary
@@ -45,6 +46,12 @@ class Sheet:
     """In chronological order."""
     notes: tuple[str, ...]
     """Sentences that describe what is omitted."""
+    interval_us: tuple[int, int]
+    """The requested part of the run. The strips may cover less."""
+
+    def band(self) -> tuple[str, float]:
+        """Return the SVG elements of the band of outages, and their height."""
+        return outage_band(self.model.log, self.interval_us, left=GUTTER, right=WIDTH - GUTTER)
 
     def strip(self, strip: Strip) -> str:
         """Return the SVG elements of one strip."""
@@ -82,13 +89,16 @@ def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, stri
     shown = all_axes[-strips_max:] if log.report.violation else all_axes[:strips_max]
     strips = tuple(strip_of(axis, model.flags, model.cuts, host_count=count, right=WIDTH - 4.0) for axis in shown)
     part = model.between(shown[0].begin_us, shown[-1].end_us)
-    return Sheet(part, strips, tuple(_notes(part, shown[0], shown[-1])))
+    return Sheet(part, strips, tuple(_notes(part, shown[0], shown[-1])), (begin_us, end_us))
 
 
 def svg_file(log: RunLog, *, from_us: int = 0, until_us: int | None = None, strips_max: int = STRIPS_MAX) -> str:
     """Render a run as an SVG file, with its title and result. Raises: TooManyHostsError."""
     sheet = sheet_of(log, from_us=from_us, until_us=until_us, strips_max=strips_max)
     parts, y = _head(log)
+    band, height = sheet.band()
+    parts.append(svg.tag("g", band, transform=f"translate(0 {svg.number(y)})"))
+    y += height + BETWEEN
     for strip in sheet.strips:
         parts.append(svg.tag("g", sheet.strip(strip), transform=f"translate(0 {svg.number(y)})"))
         y += strip.height + BETWEEN

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from xml.sax.saxutils import escape
 
-from sim.report.picture import svg
+from sim.report.picture import outage_band, svg
 from sim.report.picture.drawing import GUTTER, STRIPS_MAX, WIDTH, Sheet, drawing, sheet_of, title_of
 from sim.report.picture.legend import legend
 from sim.report.picture.style import DRAWING, PAGE
@@ -61,6 +61,7 @@ def _page(log: RunLog, sheet: Sheet) -> str:
 <p class="lead">{_clean(summary(scenario, log.end_us // 1000))}</p>
 <section class="card {style}">{result_html}</section>
 </header>
+<figure>{drawing(*sheet.band(), outage_band.TITLE)}</figure>
 {figures}
 <figure class="legend">{drawing(key, key_height, "Legend")}</figure>
 <footer>{notes}

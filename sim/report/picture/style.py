@@ -74,6 +74,8 @@ DRAWING = f"""
 .weave .faint{{stroke:var(--faint);}}
 .weave .absent{{stroke:var(--faint);stroke-width:2;stroke-dasharray:1 6;}}
 .weave .down{{fill:var(--down);fill-opacity:.17;stroke:var(--down);stroke-opacity:.55;}}
+.weave .off{{fill:var(--faint);fill-opacity:.35;stroke:var(--faint);}}
+.weave .unresolved{{fill:var(--cut);fill-opacity:.2;stroke:var(--cut);}}
 .weave text.lost{{font-size:10px;fill:var(--broken);}}
 .weave path.lost{{stroke:var(--broken);stroke-width:2;}}
 .weave .cut{{fill:var(--cut);fill-opacity:.16;}}

@@ -53,7 +53,10 @@ def description_of(change: Change) -> str:
             "ash runs version 0.1.0 and adopts its incarnation 2",
         ),
         (types.put(f"link/{BIRCH}", types.LinkRecord("a:1", True, True, "fastdp")), "ash is connected to birch"),
-        (types.put(f"link/{BIRCH}", types.LinkRecord("a:1", True, False, "fastdp")), "ash is connecting to birch"),
+        (
+            types.put(f"link/{BIRCH}", types.LinkRecord("a:1", True, False, "fastdp")),
+            "ash has no working link to birch",
+        ),
         (types.gone(f"link/{BIRCH}", types.LinkRecord), "ash is disconnected from birch"),
         (types.put("id/self", types.ShortIdRecord(17)), "ash has short id 17"),
         (
