@@ -83,7 +83,7 @@ from sim.faults.network_services import ServeOnNetwork, SetNetworkExposure
 from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
 from sim.faults.outages import Repair
 from sim.faults.passwords import SetPassword
-from sim.faults.policies import ApplyPolicy, LabelContainer, RemovePolicy
+from sim.faults.policies import ApplyPolicy, ApplyPolicyYaml, LabelContainer, RemoveNamedPolicy, RemovePolicy
 from sim.faults.projects import PlaceProject, PruneContainers
 from sim.faults.readiness import RemoveContainer, SetContainerState
 from sim.faults.reinstalls import Reinstall
@@ -100,6 +100,7 @@ __all__ = [
     "AllocateAddresses",
     "AllocateInSubnet",
     "ApplyPolicy",
+    "ApplyPolicyYaml",
     "Attach",
     "BackUp",
     "BindService",
@@ -162,6 +163,7 @@ __all__ = [
     "RemoveContainer",
     "RemoveDead",
     "RemoveName",
+    "RemoveNamedPolicy",
     "RemovePeers",
     "RemovePolicy",
     "RemoveService",

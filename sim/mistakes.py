@@ -39,7 +39,7 @@ ALLOWANCES_NEEDED = {actions.Reinstall: "two-rings", actions.IgnoreFsync: "lying
 PLAIN_REQUESTS = (
     *(actions.Attach, actions.Detach, actions.ExitContainer, actions.LabelContainer),
     *(actions.AllocateAddresses, actions.AllocateInSubnet, actions.ClaimAddress, actions.ReleaseAddresses),
-    *(actions.ApplyPolicy, actions.RemovePolicy),
+    *(actions.ApplyPolicy, actions.RemovePolicy, actions.ApplyPolicyYaml, actions.RemoveNamedPolicy),
     *(actions.ConnectTo, actions.ForgetTarget, actions.RemovePeers),
 )
 """The requests that create no holder of addresses and no DNS name, except for the containers that they name."""
@@ -80,7 +80,7 @@ def expectation_mistakes(scenario: Scenario, *, has_generated_steps: bool = Fals
             continue
         elif part == "reaches" and (problem := next(_reaches_mistakes(expectation, containers), "")):
             yield f"{field}: {problem}"
-        elif part in forms and not can_match(pattern, forms[part]):
+        elif part in forms and not can_match(pattern, (forms[part], expectation.port_suffix)):
             yield (
                 f"{field}: {pattern!r} can never match a whole line of {part!r} ({PARTS[part]}); "
                 "check the spelling of names, and write '...' for the rest of the line"
@@ -125,7 +125,7 @@ def _step_mistakes(scenario: Scenario, action: Action, known: Collection[str]) -
 
 
 def _reaches_mistakes(expectation: Expectation, containers: Containers) -> Iterator[str]:
-    source, arrow, target = expectation.shows.partition(REACHES)
+    source, arrow, target = expectation.shows.removesuffix(expectation.port_suffix).partition(REACHES)
     if not arrow and (expectation.shows.strip(".…") or not has_wildcard(expectation.shows)):
         yield f"expected 'CONTAINER{REACHES}CONTAINER', found {expectation.shows!r}"
     everywhere = [name for names in containers.values() for name in names]

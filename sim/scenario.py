@@ -13,7 +13,7 @@ from core.config import PURGE_MS, Config, SeedMode
 from core.ipam.address_range import Universe, universe_of
 from core.kernel.desired_interfaces import dns_server_addresses
 from core.protocol.credentials import Credentials
-from core.types import SHORT_ID_MAX
+from core.types import PORT_MAX, SHORT_ID_MAX
 from sim.action import Action, HostIndex
 from sim.world.names import address_of, key_of, peer_name
 
@@ -42,13 +42,17 @@ PARTS = {
     "names": "`NAME ADDRESSES` for each name that the DNS server resolves, as `web.weave.local. 10.32.0.1`",
     "owners": "`HOST COUNT` for each owner of addresses, followed by `unreachable` if it is",
     "pending": "`HOLDER SUBNETS: REASON` for each request that waits for an address",
-    "reaches": f"`web{REACHES}db` if the host's container `web` gets a reply to a ping of `db`, on any host",
+    "reaches": (
+        f"`web{REACHES}db` if the host's container `web` gets a reply to a ping of `db`, on any host. "
+        f"End the pattern with a port, as in `web{REACHES}db:5432` or `web{REACHES}db:53/udp`, to test that instead"
+    ),
     "state": "The state of the address allocator, such as `ready`",
     "stranded": "`HOLDER ADDRESS OWNER` for each address in use that another host owns",
     "terminations": "The number of connections that have ended",
     "warnings": "Each warning of the address allocator",
 }
 """The parts of a host that an expectation can examine, and their lines. `sim.checks.expectations` produces them."""
+PORT_SUFFIX = re.compile(r":([1-9][0-9]{0,4})(/tcp|/udp)?\Z")
 EXPECTATION_LABEL = "story"
 """The prefix of the violation for a failed expectation."""
 GAP = "…"
@@ -69,6 +73,12 @@ class Expectation:
     """A pattern that a whole line must match, with `...` as a wildcard. If it is empty, there must be no lines."""
     never: bool = False
     """Inverts the expectation."""
+
+    @property
+    def port_suffix(self) -> str:
+        """The end of a pattern for `reaches` that names a port, such as `:53/udp`; otherwise empty."""
+        match = PORT_SUFFIX.search(self.shows)
+        return match[0] if self.part == "reaches" and match and int(match[1]) <= PORT_MAX else ""
 
     def is_met_by(self, lines: tuple[str, ...]) -> bool:
         """Return whether the lines satisfy the expectation."""

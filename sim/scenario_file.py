@@ -18,8 +18,9 @@ from typing import Any, TypeVar, cast, get_args
 from core.formats.parse_errors import parse_error_text
 from core.formats.serialization import PlainError, codec_of, shown
 from core.ipam.address_range import universe_of
+from core.policy.strict_reader import PolicyError
 from sim.action import Action, HostIndex, field_types, step_name
-from sim.actions import ACTIONS, Relaunch, SetNetworkRange, Upgrade
+from sim.actions import ACTIONS, ApplyPolicyYaml, Relaunch, SetNetworkRange, Upgrade
 from sim.scenario import ALLOWANCES, GAP, PARTS, RINGS, HostSpec, Scenario, Step
 from sim.world.names import NEXT, TODAY
 
@@ -92,6 +93,7 @@ def check(scenario: Scenario) -> None:
     if not 1 <= count <= HOSTS_MAX:
         raise ScenarioError(f"field 'hosts': expected 1 to {HOSTS_MAX} hosts, found {count}")
     _check_settings(scenario)
+    _check_policies(scenario)
     for name in scenario.allow:
         if name not in ALLOWANCES:
             raise ScenarioError(f"field 'allow': expected some of {', '.join(ALLOWANCES)}, found {name!r}")
@@ -154,6 +156,15 @@ def _check_settings(scenario: Scenario) -> None:
             universe_of(text)
         except ValueError as error:
             raise ScenarioError(f"field '{path}': {error}") from error
+
+
+def _check_policies(scenario: Scenario) -> None:
+    for index, step in enumerate(scenario.steps):
+        if isinstance(step.action, ApplyPolicyYaml):
+            try:
+                step.action.documents()
+            except PolicyError as error:
+                raise ScenarioError(f"field 'steps[{index}].text': {error}") from error
 
 
 def _host_numbers(scenario: Scenario) -> Iterator[tuple[str, int]]:

@@ -314,18 +314,7 @@ class PolicyRegistry:
         return ("" if copy is None else copy.document) == ("" if wanted is None else wanted.document)
 
     def _set(self, command: PolicySet) -> dict[str, str]:
-        changes: dict[str, str] = {}
-        for source in command.documents:
-            document = _loaded(source)
-            if document.get("kind") != NAMESPACE:
-                policy_of(document)
-            key, canonical = _canonical(document)
-            title = key.removeprefix("policy/")
-            if not fits(canonical):
-                raise PolicyError(f"{title} is too large, even when compressed; split it into several policies")
-            if key in changes:
-                raise PolicyError(f"{title} is defined twice")
-            changes[key] = canonical
+        changes = validated(command.documents)
         if len({**self._clusters_of, **changes}) > POLICIES_MAX:
             raise PolicyError(f"too many policies (limit {POLICIES_MAX}); remove some")
         return changes
@@ -402,6 +391,23 @@ class PolicyRegistry:
         clusters = dict.fromkeys(record.cluster for record in self._records[key].values())
         is_replaced = all(is_spare(self._register(key, cluster), self._context.me) for cluster in clusters)
         return is_replaced and not self._unpublished(key)
+
+
+def validated(sources: tuple[str, ...]) -> dict[str, str]:
+    """Return the canonical form of a user's documents, by key. Raises: PolicyError."""
+    changes: dict[str, str] = {}
+    for source in sources:
+        document = _loaded(source)
+        if document.get("kind") != NAMESPACE:
+            policy_of(document)
+        key, canonical = _canonical(document)
+        title = key.removeprefix("policy/")
+        if not fits(canonical):
+            raise PolicyError(f"{title} is too large, even when compressed; split it into several policies")
+        if key in changes:
+            raise PolicyError(f"{title} is defined twice")
+        changes[key] = canonical
+    return changes
 
 
 def _known(key: str, record: PolicyRecord) -> Known | None:

@@ -37,6 +37,7 @@ REWIRED_US = 75_000_000
 """A large network replaces a link once that has timed out or is no longer held, and its broadcast trees then change."""
 POLICY_CHANGES = (
     *(actions.ApplyPolicy, actions.RemovePolicy, actions.LabelContainer),
+    *(actions.ApplyPolicyYaml, actions.RemoveNamedPolicy),
     *(actions.KubectlApply, actions.KubectlDelete, actions.LabelPod),
 )
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 
 from core.ipam.address_range import amount
 from core.ipam.status import IpamStatus
+from core.policy.model import TCP, UDP
 from core.replica import Replica
 from core.types import address_text, cidr_of
 from core.views.status import Status
@@ -30,7 +31,7 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
     """Check an expectation on each of its hosts. Raises: Violation."""
     for index in expectation.hosts:
         host = simulation.world.hosts[index]
-        lines = lines_of(simulation, host, expectation.part)
+        lines = lines_of(simulation, host, expectation.part, port_suffix=expectation.port_suffix)
         if not expectation.is_met_by((*lines, *(former for line in lines for former in former_wordings(line)))):
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
@@ -47,14 +48,14 @@ def _still_waiting(simulation: Simulation, host: Host, expectation: Expectation)
                 yield f"still waiting on {other.name}: {waiting_text(simulation, other, pending)}"
 
 
-def lines_of(simulation: Simulation, host: Host, part: str) -> tuple[str, ...]:
+def lines_of(simulation: Simulation, host: Host, part: str, *, port_suffix: str = "") -> tuple[str, ...]:
     """Return one part of a host. While its agent is down, only responses, DNS records and traffic are shown."""
     if part == "answers":
         return tuple(simulation.expected.replies[host.index])
     if part == "names":
         return tuple(_names(host))
     if part == "reaches":
-        return tuple(_reaches(simulation, host))
+        return tuple(_reaches(simulation, host, port_suffix))
     if not isinstance(host.replica, Replica):
         return ()
     return tuple(_READERS[part](host.replica.describe(host.clock.at(simulation.world.now_us))))
@@ -66,13 +67,15 @@ def _names(host: Host) -> Iterable[str]:
         yield f"{key} {' '.join(address_text(answer.address) for answer in host.served[key].hosts)}"
 
 
-def _reaches(simulation: Simulation, host: Host) -> Iterable[str]:
-    """Yield a line for each container that a container of a host can ping."""
+def _reaches(simulation: Simulation, host: Host, port_suffix: str) -> Iterable[str]:
+    """Yield a line for each container that a container of a host can ping, or reach on a port."""
+    port, _, protocol = port_suffix.removeprefix(":").partition("/")
+    service = (UDP if protocol == "udp" else TCP, int(port)) if port else ICMP
     everyone = [(other, *item) for other in simulation.world.hosts for item in _containers(simulation, other)]
     for name, plug in _containers(simulation, host):
         for other, other_name, other_plug in everyone:
-            if other_plug is not plug and _gets_reply(simulation, (host, plug), (other, other_plug)):
-                yield f"{name}{REACHES}{other_name}"
+            if other_plug is not plug and _gets_reply(simulation, (host, plug), (other, other_plug), service):
+                yield f"{name}{REACHES}{other_name}{port_suffix}"
 
 
 def _containers(simulation: Simulation, host: Host) -> Iterable[tuple[str, Plug]]:
@@ -82,12 +85,14 @@ def _containers(simulation: Simulation, host: Host) -> Iterable[tuple[str, Plug]
     return ((names.get(plug.endpoint[0], plug.endpoint[0]), plug) for plug in simulation.world.traffic.plugs(host))
 
 
-def _gets_reply(simulation: Simulation, source: tuple[Host, Plug], target: tuple[Host, Plug]) -> bool:
-    """Return whether the ARP request and the echo request of a ping arrive, and a reply returns."""
+def _gets_reply(
+    simulation: Simulation, source: tuple[Host, Plug], target: tuple[Host, Plug], service: tuple[int, int]
+) -> bool:
+    """Return whether the ARP request and the first packet for a protocol and port arrive, and a reply returns."""
     (host, plug), (other, other_plug), probe = source, target, simulation.world.traffic.probe
     ours, theirs = ([cidr_of(text) for text in end.kernel.addresses_of(at.endpoint)] for end, at in (source, target))
     packets = [
-        Packet(near.address, far.address, *ICMP) for near in ours for far in theirs if far.address in near.subnet
+        Packet(near.address, far.address, *service) for near in ours for far in theirs if far.address in near.subnet
     ]
     there, here = (other.index, other_plug.endpoint), (host.index, plug.endpoint)
     return (

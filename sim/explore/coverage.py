@@ -13,8 +13,8 @@ from core.coverage_marks import MARKS
 from sim.actions import ACTIONS
 from sim.explore.results import Result
 
-SCRIPTED = ("clone", "lie-about-sync", "relaunch", "set-password")
-"""Actions outside the fault model. Only scripted scenarios use them."""
+SCRIPTED = ("apply-policy-yaml", "clone", "lie-about-sync", "relaunch", "remove-named-policy", "set-password")
+"""Actions outside the fault model, or with a user's own input. Only scripted scenarios use them."""
 FORBIDDEN_MARKS = ("gossip.corrupt-replaced", "gossip.equivocation", "gossip.gap", "ipam.note-denies")
 """Marks that a correct cluster never reaches, so they do not count as missing coverage."""
 COLUMNS = 3

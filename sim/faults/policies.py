@@ -9,6 +9,8 @@ from typing import Any
 
 from core.events import PolicyRemove, PolicySet, SetWorkload
 from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
+from core.policy.registry import validated
+from core.policy.strict_reader import PolicyError
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
@@ -55,7 +57,7 @@ def document_of(policy: int, spec: int) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class ApplyPolicy(HostAction):
-    """`weave policy apply` creates or updates a policy."""
+    """`weave policy apply` with one of the sample policies that seeds use. For your own, use `ApplyPolicyYaml`."""
 
     policy: int
     """The number in the policy's name."""
@@ -71,7 +73,7 @@ class ApplyPolicy(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RemovePolicy(HostAction):
-    """`weave policy rm`."""
+    """`weave policy rm` for a policy of `ApplyPolicy`."""
 
     policy: int
     tone = ActionCategory.USE
@@ -79,6 +81,48 @@ class RemovePolicy(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         return simulation.operate(simulation.world.hosts[self.host], PolicyRemove((f"p{self.policy}",), "operator"))
+
+
+@dataclass(frozen=True, slots=True)
+class ApplyPolicyYaml(HostAction):
+    """`weave policy apply` with the text of your own file, which may have several documents."""
+
+    text: str
+    tone = ActionCategory.USE
+    phrases = ("a policy file is applied", "{} policy files are applied")
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return "apply a policy file"
+
+    def documents(self) -> tuple[str, ...]:
+        """Return the documents as JSON. Raises: PolicyError if every agent would reject them."""
+        # The rest of the simulator runs without PyYAML, as in `make demo-sim`.
+        from core.policy.parse_yaml import documents_of
+
+        parsed = list(documents_of(self.text, "the text"))
+        if not any(isinstance(document, dict) for document in parsed):
+            raise PolicyError("there is no policy in the text: pass the contents of a policy file, not its name")
+        documents = tuple(map(json.dumps, parsed))
+        validated(documents)
+        return documents
+
+    def apply(self, simulation: Simulation) -> bool:
+        return simulation.operate(simulation.world.hosts[self.host], PolicySet(self.documents(), "operator"))
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveNamedPolicy(HostAction):
+    """`weave policy rm` with `NAME` or `NAMESPACE/NAME`."""
+
+    name: str
+    tone = ActionCategory.USE
+    phrases = RemovePolicy.phrases
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"remove policy {self.name}"
+
+    def apply(self, simulation: Simulation) -> bool:
+        return simulation.operate(simulation.world.hosts[self.host], PolicyRemove((self.name,), "operator"))
 
 
 @dataclass(frozen=True, slots=True)

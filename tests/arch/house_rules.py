@@ -31,6 +31,8 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
 """What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
 """Campaigns may run on a Dask cluster. Dask is an optional extra, so it is imported only on demand."""
+POLICY_PARSER = "core/policy/parse_yaml.py"
+"""May import PyYAML, because the command line and the simulator must read a user's policies alike."""
 DEVELOPER_TOOLS = ("bench/", "demo/")
 """These are not installed, so they may use the helpers in `tests/support`."""
 COMPOSITION_ROOT = "adapters/agent/wiring/"
@@ -146,6 +148,8 @@ def _is_exception(path: str, top: str, item: Import) -> bool:
         return top == "datapath"
     if path.startswith(DEVELOPER_TOOLS):
         return item.module.split(".")[:2] == ["tests", "support"]
+    if path == POLICY_PARSER:
+        return top == "yaml"
     if path == CLUSTER_ENGINE:
         return top == "distributed" and item.is_lazy
     return path == COMMAND and top == "sim" and item.is_lazy
