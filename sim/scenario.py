@@ -93,17 +93,17 @@ class HostSpec:
     nickname: str
     """Its name in reports."""
     targets: tuple[HostIndex, ...] = ()
-    """The hosts that it dials from the start."""
+    """The hosts that it dials from the start, as in `weave launch HOST...`. All but the first host usually need one."""
     universe: str = ""
     """Its `--ipalloc-range`; empty for the scenario's, or `none` to disable allocation."""
     starts: bool = True
-    """Whether it starts at time zero."""
+    """Whether it starts at time zero. Otherwise, it waits for a `Start` step."""
     behind_nat: bool = False
     """If set, it accepts no inbound connections, and peers see the NAT's address."""
     release: str = ""
-    """Its software version, from `releases`; empty for the current one."""
+    """Its software version: `next` for an invented future one, or empty for the current one."""
     ring: str = ""
-    """Its `--ipalloc-init`, one of `RINGS`; empty for the scenario's."""
+    """Its `--ipalloc-init`: `consensus`, `seed` or `observer`; empty for the scenario's."""
     among: tuple[HostIndex, ...] = ()
     """The hosts that `seed` names, or whose number `consensus` expects; empty for all hosts."""
     fastdp: bool = True
@@ -147,20 +147,21 @@ class Scenario:
     seed: str
     """Seeds all random number generators: those of links, disks and agents."""
     hosts: tuple[HostSpec, ...]
+    """A `HostSpec` for each host."""
     universe: str
     """The allocation range: a CIDR, or one per address family, separated by a comma."""
     ring: str
-    """The default `--ipalloc-init`, one of `RINGS`. `consensus` expects all hosts, and `seed` names all."""
+    """The default `--ipalloc-init`: `consensus` among all hosts, a `seed` that names all, or `observer`."""
     until_ms: int
     """The end of the safety phase, when faults end and the cluster must start to converge."""
     steps: tuple[Step, ...] = ()
-    """In chronological order."""
+    """Each is a `Step(at_ms, action)`, in chronological order."""
     walls: tuple[tuple[HostIndex, HostIndex], ...] = ()
     """Ordered pairs of hosts that never have a path."""
     core: tuple[HostIndex, ...] = ()
     """The hosts that must converge; empty for all. The others are powered off when faults end."""
     allow: tuple[str, ...] = ()
-    """A subset of `ALLOWANCES`."""
+    """The allowed faults outside the fault model: any of `amnesia`, `false-death`, `lying-fsync` and `two-rings`."""
     kernels: bool = True
     """Whether hosts have kernels and can attach containers. Otherwise they only gossip and allocate addresses."""
     password: bool = False
