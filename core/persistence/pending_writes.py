@@ -3,7 +3,7 @@
 The state consists of facts: key-value records that all hosts replicate. After each event, `flush` gives this host's new
 facts their sequence numbers, and commits them together with the facts received from other hosts. Outputs that depend on
 a commit, such as API responses, wait here until it is confirmed. While the disk is failing, changes are kept and
-retried, and waiting requests get an error immediately.
+retried, and waiting requests get an error immediately. A disk that has stalled counts as failing (`stall_watch`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from core.effects import Answer, Effect, Persist, Refusal
 from core.events import Persisted, PersistFailed
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
+from core.persistence.stall_watch import STALL_TIMER, STALLED, StallWatch
 from core.types import Ticket
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
 from crdt.store import Joined, Stale
@@ -26,6 +27,8 @@ DISK = "disk"
 DISK_RETRY_MS = 5_000
 COMMITS_MAX = 16
 """The maximum number of commits in flight. Later changes are batched, so a slow disk gets fewer and larger commits."""
+DELTAS_MAX = 1_024
+"""The maximum number of received deltas that wait for a commit. Beyond that, their whole streams are saved instead."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,13 +53,14 @@ class PendingWrites(Component):
     each key is kept, so the backlog is bounded.
     """
 
-    timers = (DISK,)
+    timers = (DISK, STALL_TIMER)
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self.own = context.store.stream(context.facts.me) or Stream.empty(context.facts.me)
         """Our stream with all numbered facts, whether or not they are durable."""
         self._in_flight: dict[Ticket, Commit] = {}
+        self._stall_watch = StallWatch(context)
         self._last_ticket = 0
         self._unsaved: OrderedSet[Origin] = OrderedSet()
         self._undropped: OrderedSet[Origin] = OrderedSet()
@@ -72,12 +76,13 @@ class PendingWrites(Component):
         return 0 if head is None else head.seq
 
     def queues(self) -> dict[str, int]:
-        """Return the number of commits in flight and of effects that are waiting for one."""
-        return {"commits": len(self._in_flight), "effects": len(self._waiting)}
+        """Return the number of commits in flight, and of the deltas and effects that are waiting for one."""
+        return {"commits": len(self._in_flight), "deltas": len(self._context.learnt), "effects": len(self._waiting)}
 
     def persisted(self, event: Persisted) -> None:
         """Merge a confirmed commit into the store. Other components see it as `Context.saved`."""
         context, commit = self._context, self._in_flight.pop(event.ticket)
+        self._stall_watch.completed(event.ticket)
         if event.ticket == self._retry:
             self._retry, context.journal_error = None, ""
             context.mark("commits.disk-recovered")
@@ -94,42 +99,67 @@ class PendingWrites(Component):
         commit = self._in_flight.pop(event.ticket)
         self._unsaved.add_all(delta.origin for delta in commit.foreign)
         self._undropped.add_all(origin for origin in commit.dropped)
+        self._stall_watch.completed(event.ticket)
+        self._suspend_commits(event.reason)
+
+    def _suspend_commits(self, reason: str) -> None:
         if not self._context.journal_error:
             self._context.mark("commits.disk-refused")
-            text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
+            text = f"cannot save: {reason}; changes are not sent to peers until the journal recovers"
             self._context.log(LogLevel.ERROR, text)
-        self._retry, self._context.journal_error = None, event.reason
+        self._retry, self._context.journal_error = None, reason
         self._context.timer(DISK, DISK_RETRY_MS)
 
-    def timer(self, _name: str) -> None:
+    def timer(self, name: str) -> None:
+        if name == DISK:
+            self._retry_writes()
+        elif self._stall_watch.tick():
+            self._suspend_commits(STALLED)
+
+    def _retry_writes(self) -> None:
         """Retry all failed writes."""
         if self._in_flight:
             self._context.mark("commits.retry-too-early")
             # Some commits from before the failure are still in flight.
             self._context.timer(DISK, DISK_RETRY_MS)
             return
-        store = self._context.store
         self._number()
         durable = self.durable_seq
         own = self.own.delta(durable) if self.own.head.seq > durable else None
-        held = (origin for origin in self._unsaved if store.head(origin) is not None)
-        foreign = tuple(store.delta_for(origin, 0) for origin in held)
         # Even an empty commit is useful, because it tests whether the disk has recovered.
-        self._persist(Commit(own, foreign, tuple(self._undropped)))
+        self._persist(Commit(own, *self._take_deferred()))
         self._retry = Ticket(self._last_ticket)
+
+    def _defer_received(self) -> None:
+        """Keep only the origins of the received facts. The facts are in the store, and are saved from there."""
+        context = self._context
+        self._unsaved.add_all(delta.origin for delta in context.learnt)
+        self._undropped.add_all(origin for origin in context.dropped)
+        context.learnt, context.dropped = [], []
+
+    def _take_deferred(self) -> tuple[tuple[Delta, ...], tuple[Origin, ...]]:
+        """Return the streams to save, and those to delete."""
+        store = self._context.store
+        foreign = tuple(store.delta_for(origin, 0) for origin in self._unsaved if store.head(origin) is not None)
+        dropped = tuple(self._undropped)
         self._unsaved.clear()
         self._undropped.clear()
+        return foreign, dropped
 
     def flush(self) -> None:
         """Commit the written and received facts, and release the effects that no longer need to wait."""
         context = self._context
+        self._stall_watch.watch()
         if context.journal_error:
-            # Received facts are already in the store, and are saved from there on the next retry.
-            self._unsaved.add_all(delta.origin for delta in context.learnt)
-            self._undropped.add_all(origin for origin in context.dropped)
-            context.learnt, context.dropped = [], []
+            self._defer_received()
         elif len(self._in_flight) >= COMMITS_MAX:
             context.mark("commits.gathered")
+            if len(context.learnt) > DELTAS_MAX:
+                self._defer_received()
+        elif self._unsaved or self._undropped:
+            # A later delta of a deferred stream would leave a gap in the journal.
+            self._defer_received()
+            self._commit(*self._take_deferred())
         elif context.in_sync or context.learnt or context.dropped:
             self._commit(tuple(context.learnt), tuple(context.dropped))
             context.learnt, context.dropped = [], []
@@ -196,6 +226,7 @@ class PendingWrites(Component):
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
         self._in_flight[ticket] = commit
+        self._stall_watch.submitted(ticket)
         deltas = commit.foreign if commit.own is None else (*commit.foreign, commit.own)
         # The journal deletes last, and a purged peer may have returned since its stream was dropped.
         dropped = tuple(origin for origin in commit.dropped if self._context.store.stream(origin) is None)

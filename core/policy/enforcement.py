@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 
 from core.component import Component
 from core.context import Context
+from core.effects import Answer, Ok
 from core.events import (
     KernelDumped,
     OpsDone,
@@ -169,7 +170,7 @@ class Enforcement(Component):
             case PolicySet() | PolicyRemove():
                 self.registry.perform(request, command)
             case PolicyDropsExplain(drops):
-                self._context.answer(request, drops_text(self._context, self.tables, drops))
+                self._context.emit(Answer(request, Ok(drops_text(self._context, self.tables, drops))))
 
     def describe(self) -> PolicyStatus | None:
         """Return the status for people and scripts; None if there is no policy. O(policies and containers here)."""
