@@ -200,6 +200,10 @@ class _Fields:
             raise self._fault(f"not a body of at most {FACT_BODY_SIZE_MAX} bytes")
         return value
 
+    def optional_bytes(self) -> bytes | None:
+        """Return the next value if it is bytes. Anything else is left for `end`, as an unknown field."""
+        return self.body() if self.has_more and type(self._values[self._next]) is bytes else None
+
     def group(self, width: int, count_max: int) -> tuple[_Fields, int]:
         """Return a flattened list of groups of `width` values, and how many groups there are."""
         values = self.take()
@@ -293,7 +297,7 @@ def _read_heartbeat(fields: _Fields) -> Heartbeat:
     asks, answers = fields.integer(0, SEQ_MAX), fields.integer(0, SEQ_MAX)
     is_unprobed = fields.boolean() if fields.has_more else False
     need = fields.text(TRANSPORTS_SIZE_MAX) if fields.has_more else ""
-    packed_names = fields.body() if fields.has_more else None
+    packed_names = fields.optional_bytes()
     lost_links = None if packed_names is None else _read_lost_links(packed_names)
     return Heartbeat(asks, answers, is_unprobed, need if need in NEEDS else "", lost_links)
 

@@ -74,9 +74,9 @@ def test_arbitrary_field_values_are_rejected_or_decode_to_a_valid_message(tag: i
 @settings(max_examples=200, deadline=None)
 def test_extra_fields_from_newer_versions_are_ignored(message: Message, extras: list[object]) -> None:
     values = msgpack.unpackb(wire.encode(message))
-    if isinstance(message, Heartbeat) and message.lost_links is None:
-        # Empty fields are omitted only at the end.
-        values += [None] if message.need else ["", None]
+    if isinstance(message, Heartbeat) and not message.need and message.lost_links is None:
+        # An empty string is omitted only if it is the last field.
+        values.append("")
     assert wire.decode(msgpack.packb(values + extras)) == message
 
 

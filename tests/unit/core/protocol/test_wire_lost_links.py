@@ -18,7 +18,7 @@ def test_largest_report_is_ignored_by_a_decoder_that_does_not_know_the_field() -
     assert wire.decode(msgpack.packb([*msgpack.unpackb(wire.encode(Renew())), field])) == Renew()
 
 
-@pytest.mark.parametrize("field", [7, b"\xff", b"a\0", b"x" * 65, b"a\0" * LOST_LINKS_MAX + b"a"], ids=range(5))
+@pytest.mark.parametrize("field", [["a"], b"\xff", b"a\0", b"x" * 65, b"a\0" * LOST_LINKS_MAX + b"a"], ids=range(5))
 def test_invalid_report_is_rejected(field: object) -> None:
     with pytest.raises(PeerFault):
         wire.decode(msgpack.packb([*msgpack.unpackb(wire.encode(Heartbeat())), "", field]))
