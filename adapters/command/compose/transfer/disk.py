@@ -28,8 +28,7 @@ TAR = (
     "--acls --xattrs --xattrs-include='*' --xattrs-exclude=security.selinux"
 )
 """Without `--acls`, the copy would inherit the default ACL of its parent directory."""
-TRY_PROGRAMS = f"""tar --version | grep -q GNU
-{TAR} --create --sparse --sort=name --no-recursion -C / usr >/dev/null
+TRY_PROGRAMS = f"""{TAR} --create --sparse --sort=name --no-recursion -C / usr >/dev/null
 for program in du find mktemp sha256sum stat sync; do "$program" --version >/dev/null; done"""
 INSPECT = """path=$1 existing=$1 placeholders=; shift
 until [ -e "$existing" ]; do existing=${existing%/*}; done
