@@ -168,7 +168,7 @@ class Config:
 
     @property
     def dials_shared_subnets(self) -> bool:
-        """Whether it dials, and may be dialled, over a shared subnet (`core.mesh.connections.member_dialler`)."""
+        """Whether it dials, and may be dialled, over a shared subnet (`core.mesh.connections.dial_rules`)."""
         return self.discovery and self.has_password and not self.accepts_none
 
     @property

@@ -11,9 +11,11 @@ from core.health.problems import Problem
 from core.kernel.objects import FASTDP
 from core.mesh.connections.configured_targets import named_targets
 from core.mesh.connections.departed_peers import DepartedPeers
+from core.mesh.connections.dial_plan import Exclusion
 from core.mesh.connections.dialler import Dialler, DialTarget
 from core.mesh.connections.session import Session
 from core.mesh.connections.sessions import Sessions
+from core.mesh.connections.unused_addresses import unused_public_addresses, unused_subnets
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.mesh.routing.short_ids import ShortIds
 from core.mesh.routing.topology import Topology
@@ -56,6 +58,9 @@ def describe(
         next_hops=tuple(sorted(topology.next_hops.items())),
         trees=tuple((source, *topology.trees[source]) for source in sorted(topology.trees)),
         terminations=sessions.terminations,
+        unused_subnets=tuple(unused_subnets(context, sessions, dialler)),
+        unused_public=tuple(unused_public_addresses(context, sessions, dialler.plan)),
+        separated=tuple(peer for peer, why in dialler.plan.excluded.items() if why is Exclusion.SEPARATED),
     )
 
 
@@ -102,7 +107,7 @@ def _connections(
     shown: dict[str, ConnectionStatus] = {}
     departed = DepartedPeers(context)
     for entry in idle_targets:
-        if not dialler.is_served(entry) and not dialler.has_session(entry):
+        if not entry.is_served and not dialler.has_session(entry):
             line = _dial_target(context, entry, departed)
             shown.setdefault(line.address, line)
     lines += shown.values()

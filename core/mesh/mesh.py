@@ -16,7 +16,6 @@ The components manage control connections, dialling, gossip, transports, routes 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 
 from core.component import Component
 from core.context import Context
@@ -32,10 +31,8 @@ from core.mesh.capacity import full_alarms
 from core.mesh.connections.configured_targets import targets_in
 from core.mesh.connections.dial_attempts import DialAttempts
 from core.mesh.connections.dialler import Dialler
-from core.mesh.connections.member_dialler import MemberDialler
 from core.mesh.connections.passwords import password_alarms
 from core.mesh.connections.reauthentication import Renewal
-from core.mesh.connections.remembered_addresses import RememberedAddresses
 from core.mesh.connections.session import Closed
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.sparse_graph import SparseGraph
@@ -69,12 +66,8 @@ class Mesh(Component):
         self.transport_selection = TransportSelection(context)
         self.sessions = Sessions(context, self.transport_selection)
         self.dial_attempts = attempts = DialAttempts(context)
-        remembered = RememberedAddresses(context, self.sessions.own_links)
-        self.dialler = Dialler(context, self.sessions, attempts=attempts, remembered=remembered)
-        self.member_dialler = MemberDialler(
-            context, self.sessions, self.dialler, attempts=attempts, remembered=remembered
-        )
-        self.sessions.take_expected_peers = self.member_dialler.take_expected_peers
+        self.dialler = Dialler(context, self.sessions, attempts)
+        self.sessions.take_expected_peers = self.dialler.members.take_expected_peers
         self.topology = Topology(context)
         self.gossip = Gossip(context, self.sessions, self.dialler, self.topology)
         self.renewal = Renewal(context, self.sessions, attempts)
@@ -86,7 +79,6 @@ class Mesh(Component):
             self.sparse_graph,
             self.gossip,
             self.dialler,
-            self.member_dialler,
             self.held_links,
             self,
         )
@@ -128,7 +120,6 @@ class Mesh(Component):
         """Pass the result of a dial on."""
         self.dial_attempts.ended(event)
         self.dialler.dial_failed(event)
-        self.member_dialler.dial_failed(event)
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
         """Use the transport to a neighbour that a previous incarnation used."""
@@ -179,7 +170,7 @@ class Mesh(Component):
             self.short_ids.settle()
         if self.topology.refresh(is_urgent=is_urgent):
             self.sparse_graph.graph_changed()
-        self.member_dialler.facts_changed()
+        self.dialler.facts_changed()
 
     def new_incarnation(self) -> None:
         """Start again after this host has begun a new incarnation: it is not in sync until it has compared again."""
@@ -244,7 +235,7 @@ class Mesh(Component):
 
     def describe(self) -> MeshStatus:
         """Return the status of the mesh. O(facts of peers and links)."""
-        status = describe(
+        return describe(
             self._context,
             self.sessions,
             self.transport_selection,
@@ -253,7 +244,6 @@ class Mesh(Component):
             self.short_ids,
             in_sync=self.in_sync,
         )
-        return replace(status, unused_subnets=self.member_dialler.describe())
 
     def _recover_links(self) -> None:
         """Resume the links to the neighbours of this host's previous incarnations, to which its kernel still forwards.
@@ -271,6 +261,6 @@ class Mesh(Component):
                 bodies.append(body)
         named = OrderedSet(targets_in(bodies))
         if named and self._context.config.resume and self._context.room:
-            self.dialler.add_named(named, replace=False)
+            self.dialler.resume(named)
         for peer, link in tuple(self.sessions.links.items()):
             self.session_up(link, peer)

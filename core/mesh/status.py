@@ -123,3 +123,7 @@ class MeshStatus:
     terminations: int
     """The number of connections that have ended since the agent started."""
     unused_subnets: tuple[UnusedSubnet, ...] = ()
+    unused_public: tuple[tuple[PeerName, HostPort], ...] = ()
+    """The peers without a session, each with a public address at which it listens but is not dialled."""
+    separated: tuple[PeerName, ...] = ()
+    """The peers that `weave forget` has separated from this host."""

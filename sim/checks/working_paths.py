@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from typing import NamedTuple
 
-from core.mesh.connections.dialler import RECONNECT_PEERS_MAX
+from core.mesh.connections.dial_attempts import RECONNECT_PEERS_MAX
 from core.ordered_set import OrderedSet
 from sim import actions
 from sim.simulation import Simulation
@@ -76,6 +76,11 @@ class WorkingPaths:
         """Return whether two hosts have had a working path for `SETTLED_US`."""
         since_us = self.since_us.get((one.index, other.index))
         return since_us is not None and self._world.now_us - since_us >= SETTLED_US
+
+    def direct_since_us(self, one: Host, other: Host) -> int | None:
+        """Return since when the link between two hosts has worked; None if it does not."""
+        link = self._links.get((min(one.index, other.index), max(one.index, other.index)))
+        return None if link is None else link.since_us
 
     def _working_links(self, hosts: list[Host]) -> Iterator[tuple[Pair, _Link]]:
         for one, other in combinations(hosts, 2):

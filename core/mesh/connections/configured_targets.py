@@ -8,7 +8,7 @@ record each, a format that older versions can read. The rest are packed into com
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from core.config import TARGETS_MAX
@@ -34,9 +34,11 @@ def targets_in(bodies: Iterable[Body | None]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(islice((name for body in bodies for name in _names(body)), TARGETS_MAX)))
 
 
-def changes_to_name(facts: FactIndex, targets: Sequence[str]) -> list[Change]:
-    """Return the changes after which this host's facts name exactly these targets."""
-    wanted: dict[str, Body] = {target_key(name): TargetRecord(name) for name in targets[:SINGLE_MAX]}
+def changes_to_name(facts: FactIndex, targets: Sequence[str], peers: Mapping[str, PeerName | None]) -> list[Change]:
+    """Return the changes after which this host's facts name exactly these targets, and the peers there."""
+    wanted: dict[str, Body] = {
+        target_key(name): TargetRecord(name, peers.get(name) or "") for name in targets[:SINGLE_MAX]
+    }
     for number, text in enumerate(_texts(targets[SINGLE_MAX:])):
         wanted[target_list_key(number)] = TargetList(zlib.compress(text))
     present = dict(_own(facts))

@@ -10,6 +10,20 @@ from core.context import Context
 from core.effects import Dial
 from core.events import DialFailed, DialProgressed, DialStage, LinkUp
 
+DIALS_MAX = 32
+"""The maximum number of concurrent dials to targets, and to members. Each may take 5 seconds and a DNS query."""
+STABLE_MS = 30_000
+"""A session that was up for this long does not count as a failure."""
+WAIT_MAX_MS = 360_000
+RECONNECT_WAIT_MS, RECONNECT_PEERS_MAX = 12_000, 8
+"""The cap of the backoff for lost peers, and the number of them up to which it applies. With jitter, a dial that times
+out and the first probes, traffic resumes within 35 seconds after a partition of any length."""
+
+
+def reconnect_wait_ms(lost: int) -> int:
+    """Return the longest interval between dials to each of this many lost peers, before jitter."""
+    return min(max(RECONNECT_WAIT_MS, RECONNECT_WAIT_MS * lost // RECONNECT_PEERS_MAX), WAIT_MAX_MS)
+
 
 class DialAttempts:
     """The attempts in progress, whichever component has started them."""

@@ -42,7 +42,7 @@ class SessionState(Enum):
 
 @dataclass(frozen=True, slots=True)
 class ExpectedPeers:
-    """Who must respond to a dial (`core.mesh.connections.member_dialler`)."""
+    """Who must respond to a dial (`core.mesh.connections.member_backoff`)."""
 
     peers: tuple[PeerName, ...] = ()
     """Empty if any peer may."""
@@ -78,7 +78,7 @@ class Session:
     addresses: str = ""
     """The value that this host has sent in `Hello.addresses`."""
     expected: tuple[PeerName, ...] = ()
-    """While this host withholds its Hello: the peers of which one must have answered the dial (`member_dialler`)."""
+    """While this host withholds its Hello: the peers of which one must have answered the dial (`member_backoff`)."""
     by_shared_subnet: bool = False
     """As in `LinkRecord`."""
     credentials: Credentials = field(default_factory=Credentials)

@@ -179,6 +179,18 @@ class Sessions(Component):
         link = self._by_peer.get(peer)
         return None if link is None else self._sessions[link]
 
+    def by_peer(self) -> dict[PeerName, Session]:
+        """Return the session with each neighbour."""
+        return {peer: self._sessions[link] for peer, link in self._by_peer.items()}
+
+    def peers_by_address(self) -> dict[tuple[str, int], PeerName]:
+        """Return the peers that have sent a Hello, by the address and port at which this host would dial them."""
+        return {
+            (session.remote.host, session.hello.port): session.hello.peer
+            for session in self._sessions.values()
+            if session.hello is not None
+        }
+
     @property
     def is_refused(self) -> bool:
         """Whether all neighbours refuse this host, because they know another one of its name."""

@@ -1,7 +1,7 @@
 """Finds the addresses of other hosts that lie in a subnet that this host is directly on.
 
 These are pure functions of the addresses that each host publishes (`UnderlayRecord`). A match is only a hint, because
-unrelated sites often use the same private range. `member_dialler` tries such addresses, and `weave doctor` names them.
+unrelated sites often use the same private range. `dial_rules` tries such addresses, and `weave doctor` names them.
 """
 
 from __future__ import annotations

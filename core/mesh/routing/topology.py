@@ -268,20 +268,3 @@ def isolate(graph: Graph, peers: Iterable[PeerName]) -> Graph:
 def _without(graph: Graph, peer: PeerName) -> Graph:
     own = 1 << graph.indices[peer]
     return Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))
-
-
-def separated_peers(
-    graph: Graph, me: PeerName, neighbours: Iterable[PeerName], forgotten: Iterable[tuple[PeerName, PeerName]]
-) -> frozenset[PeerName]:
-    """Return the peers in parts of the network that were separated from this host's part on purpose.
-
-    An unreachable part counts if `weave forget` was run on one side of the split for a peer on the other side.
-    `neighbours` are the peers with a session, because a held link does not prove reachability. `forgotten` has pairs:
-    the peer on which the command was run, and the peer to forget. O(peers + links) for each pair.
-    """
-    rest, own_side = _without(graph, me), reached_through(graph, me, neighbours) | {me}
-    split_off: frozenset[PeerName] = frozenset()
-    for one, other in forgotten:
-        if (one in own_side) != (other in own_side):
-            split_off |= rest.reachable(other if one in own_side else one)
-    return split_off

@@ -46,7 +46,7 @@ SILENT_LINKS = "silent-links"
 """Another capability flag: the sender acknowledges reports of silence (`core.mesh.routing.stalled_neighbours`). 0.6.0
 does not."""
 SHARED_SUBNET = "shared-subnet"
-"""A further flag: the sender has dialled over a shared subnet (`core.mesh.connections.member_dialler`)."""
+"""A further flag: the sender has dialled over a shared subnet (`core.mesh.connections.dial_rules`)."""
 ESP_CHACHA20, NO_AES = "esp-chacha20", "no-aes"
 """Flags that select the cipher of ESP: the sender's kernel has ChaCha20-Poly1305, and its CPU has no AES instructions.
 Versions up to 0.8.1 ignore them and never send them."""

@@ -8,8 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from core.events import CommandReceived, Connect, LinkDown
+from core.mesh.connections import dial_rules
 from core.mesh.connections.dialler import Dialler
-from core.mesh.connections.remembered_addresses import RememberedAddresses
 from sim import Expectation, HostSpec, Scenario, Step, play
 from sim.actions import AllocateAddresses, Attach, FillDisk, ForgetTarget, Heal, ShutDown, Split
 from sim.checks.working_paths import WorkingPaths
@@ -43,7 +43,7 @@ def test_hosts_that_do_not_redial_after_a_partition_violate_i30() -> None:
         entry.due_ms = 10**12
 
     assert play(PARTITION).partition_probes > 0
-    with patch.object(Dialler, "_schedule_retry", never), patch.object(RememberedAddresses, "ordinary", lambda _: {}):
+    with patch.object(Dialler, "_schedule_retry", never), patch.object(dial_rules, "_remembered", lambda _: ()):
         assert play(PARTITION).violation.startswith("I30: ")
 
 

@@ -10,17 +10,15 @@ from core.effects import Dial
 from core.events import CommandReceived, Connect, DialFailed, DialProgressed, DialStage, Forget, LinkUp
 from core.facts.keys import forgotten_key, home_key, link_key, peer_key
 from core.facts.types import ForgottenRecord, HomeRecord, LinkRecord, PeerRecord, put
+from core.mesh.connections.dial_attempts import RECONNECT_PEERS_MAX, RECONNECT_WAIT_MS, WAIT_MAX_MS
 from core.mesh.connections.dialler import (
     DIAL_INTERVAL_MS,
     EARLY_DIAL_MS,
     LOST_MS,
     LOST_WAIT_MS,
-    RECONNECT_PEERS_MAX,
-    RECONNECT_WAIT_MS,
     REDIAL_MS,
     RETRY,
     STALE_MS,
-    WAIT_MAX_MS,
     WAIT_MIN_MS,
 )
 from core.protocol.messages import Deltas, Have, Need

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from core.context import Context
@@ -32,9 +30,12 @@ from core.facts.types import (
     put,
 )
 from core.mesh.connections.dial_attempts import DialAttempts
-from core.mesh.connections.member_dialler import TIMER, MemberDialler
+from core.mesh.connections.dialler import Dialler
+from core.mesh.connections.member_backoff import MEMBER_TIMER
 from core.mesh.connections.remembered_addresses import PEERS_MAX, RememberedAddresses
+from core.mesh.connections.sessions import Sessions
 from core.mesh.transports.own_links import OwnLinks
+from core.mesh.transports.transport_selection import TransportSelection
 from core.types import HostPort, PeerName
 from tests.unit.core.contexts import context_of, introduce, publish, reach
 from tests.unit.core.playbook import HIGH, ME, of
@@ -78,17 +79,14 @@ class Host:
 
     def after_restart(self) -> dict[PeerName, str]:
         remembered = RememberedAddresses(self.context, OwnLinks(self.context))
-        remembered.update()
-        return {peer: str(target) for peer, target in remembered.ordinary().items()}
+        return {peer: str(address.target) for peer, address in remembered.update().latest.items()}
 
 
 def dials_soon(context: Context, selected: tuple[PeerName, ...] | None) -> bool:
-    links = OwnLinks(context)
-    sessions = SimpleNamespace(own_links=links, links={}, terminations=0)
-    dialler = SimpleNamespace(selected=selected, separated=frozenset)
-    parts = {"attempts": DialAttempts(context), "remembered": RememberedAddresses(context, links)}
-    MemberDialler(context, sessions, dialler, **parts).facts_changed()
-    return TIMER in [timer.name for timer in of(context.effects, SetTimer)]
+    context.store.write(context.facts.me, [HOME])
+    dialler = Dialler(context, Sessions(context, TransportSelection(context)), DialAttempts(context))
+    dialler.select(None if selected is None else dict.fromkeys(selected), frozenset())
+    return MEMBER_TIMER in [timer.name for timer in of(context.effects, SetTimer)]
 
 
 def test_current_link_is_known_after_a_restart_without_another_fact() -> None:
@@ -152,7 +150,8 @@ def test_address_of_a_former_member_is_deleted(way: str) -> None:
 def test_malformed_entries_are_dropped() -> None:
     host = Host()
     peer = host.meet(1)
-    host.context.write(put(last_addresses_key(), LastAddresses(("", "x", f"{HIGH} [[", f"{peer} 192.0.2.1:1"), (" ",))))
+    record = LastAddresses(("", "x", f"{HIGH} [[", f"{peer} 192.0.2.1:1"), (" ",))
+    host.context.publisher.publish(last_addresses_key(), record)
     assert host.after_restart() == {peer: "192.0.2.1:1"}
 
 
@@ -169,10 +168,9 @@ def test_node_that_was_deleted_from_the_cluster_is_not_dialled(is_listed: bool) 
 def test_host_with_a_public_address_remembers_a_link_as_one_kind(by_shared_subnet: bool) -> None:
     context = on_one_lan()
     context.write(put(link_key(HIGH), LinkRecord(str(TARGET), True, True, "fastdp", by_shared_subnet=by_shared_subnet)))
-    remembered = RememberedAddresses(context, OwnLinks(context))
-    remembered.update()
-    assert remembered.on_subnets() == ({HIGH: TARGET} if by_shared_subnet else {})
-    assert remembered.ordinary() == ({} if by_shared_subnet else {HIGH: TARGET})
+    remembered = RememberedAddresses(context, OwnLinks(context)).update()
+    assert remembered.on_subnets == ({HIGH: TARGET} if by_shared_subnet else {})
+    assert remembered.latest == ({} if by_shared_subnet else {HIGH: (TARGET, True)})
 
 
 @pytest.mark.parametrize("is_on_lan", [False, True])

@@ -1,0 +1,150 @@
+"""Keeps what the operator has said about whom to dial: the targets, and the peers named in `weave forget`.
+
+Both are facts, so that the hosts on the other side of a separation obey it too (`operator_splits`). A target always
+overrules an earlier `weave forget` of its peer, also one that returns from a previous incarnation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import islice
+
+from core.config import TARGETS_MAX
+from core.context import Context
+from core.facts.keys import forgotten_key, link_key, read_forgotten_key
+from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, TargetRecord, gone, put
+from core.mesh.connections.configured_targets import changes_to_name
+from core.mesh.connections.forget_request import unmatched_notes
+from core.mesh.connections.operator_splits import retired_peers
+from core.mesh.connections.peer_locations import parse_address
+from core.mesh.connections.sessions import Sessions
+from core.ordered_set import OrderedSet
+from core.persistence.previous_incarnations import has_recovered
+from core.types import HostPort, PeerName
+
+
+class OperatorTargets:
+    """The named and the listed targets, each with the peer that this agent has found there."""
+
+    def __init__(self, context: Context, sessions: Sessions) -> None:
+        self._context = context
+        self._sessions = sessions
+        self.named: dict[str, PeerName | None] = {}
+        """Those of `weave launch` and `weave connect`."""
+        self.listed: dict[str, PeerName | None] = {}
+        """The nodes that the API server lists."""
+        self.forgotten_early: OrderedSet[str] = OrderedSet()
+        """What was forgotten before this host had recovered, which a previous incarnation must not bring back."""
+        self.version = 0
+        """Incremented on every change of either, and so 0 until the launch targets have been added."""
+
+    def refusal(self, targets: tuple[str, ...]) -> str:
+        """Return why this host cannot have these named targets; empty if it can."""
+        if len(targets) > TARGETS_MAX:
+            return f"too many connection targets: {len(targets)} (limit {TARGETS_MAX}); remove some with 'weave forget'"
+        changes = changes_to_name(self._context.facts, targets, self._saved_peers())
+        new = [change for change in changes if change.body is not None]
+        return self._context.excess(new) if new else ""
+
+    def add(self, targets: Iterable[str]) -> None:
+        """Add named targets."""
+        for target in targets:
+            self.named.setdefault(target, None)
+        self.version += 1
+        self._save(self._saved_peers())
+
+    def forget(self, targets: Iterable[str], known: Mapping[HostPort, PeerName]) -> str:
+        """Remove named targets, and record that their peers are forgotten. `known` has the peers at other addresses.
+
+        Return a note for each target that has no effect.
+        """
+        context, were_named = self._context, self.named
+        peers = self._peers_at(targets, known)
+        notes = unmatched_notes(peers, self._peers_at(were_named, known))
+        self.named = {target: peer for target, peer in were_named.items() if target not in peers}
+        self.version += 1
+        self._save(self._saved_peers())
+        if not has_recovered(context):
+            self.forgotten_early = OrderedSet(islice((*peers, *self.forgotten_early), TARGETS_MAX))
+        still_named = frozenset(self._peers_at(self.named, known).values())
+        for target, peer in peers.items():
+            if peer is None or peer in still_named:
+                continue
+            before = context.facts.get(context.me, forgotten_key(peer), ForgottenRecord)
+            separates = (target in were_named and self._is_up(peer)) or (before is not None and before.separates)
+            change = put(forgotten_key(peer), ForgottenRecord(target, separates))
+            if not context.excess((change,)):
+                context.write(change)
+        return notes
+
+    def follow(self, targets: Iterable[str]) -> None:
+        """Replace the listed targets."""
+        self.listed = {target: self.listed.get(target) for target in islice(targets, TARGETS_MAX)}
+        self.version += 1
+
+    def found(self, target: str, peer: PeerName) -> None:
+        """Record the peer at an address, if that is a target."""
+        for targets in (self.named, self.listed):
+            if targets.get(target, peer) != peer:
+                targets[target] = peer
+                self.version += 1
+
+    def identify(self, served: frozenset[PeerName]) -> None:
+        """Use other hosts' links to identify the served peers at targets that this host has never reached."""
+        context = self._context
+        unknown = [target for target, peer in (self.named | self.listed).items() if peer is None]
+        if not unknown or not served:
+            return
+        ports = {link_key(peer): (peer, record.port) for peer, _, record in context.facts.all(PeerRecord)}
+        by_address = {
+            (link.address.rpartition(":")[0].strip("[]"), ports[key][1]): ports[key][0]
+            for _, key, link in context.facts.all(LinkRecord)
+            if key in ports and not link.by_shared_subnet and ports[key][0] in served
+        }
+        for target in unknown:
+            address = parse_address(target, context.config.port)
+            if address is not None and (peer := by_address.get((address.host, address.port))) is not None:
+                self.found(target, peer)
+
+    def update_forgotten(self) -> None:
+        """Publish who is at the targets, which shows the groups, and revise this host's own `weave forget`."""
+        context = self._context
+        if not self.version or not context.facts.has(ForgottenRecord):
+            return
+        peers = self._peers_at(self.named, {})
+        if context.room:
+            self._save(peers)
+        records = context.facts.of(context.me, ForgottenRecord)
+        retired = retired_peers(context) if records else frozenset()
+        for key, record in records:
+            peer = read_forgotten_key(key)
+            if record.target in peers or peer in peers.values():
+                context.write(gone(key, ForgottenRecord))
+            elif record.separates and peer in retired:
+                # A host that is launched there again may join any group.
+                context.write(put(key, replace(record, separates=False)))
+
+    def _is_up(self, peer: PeerName) -> bool:
+        """Return whether frames reach a peer, and not only over a link that is held for its stopped agent."""
+        is_held = peer not in self._sessions.links and self._sessions.own_links.get(peer) is not None
+        return peer in self._context.network.next_hops and not is_held
+
+    def _peers_at(self, targets: Iterable[str], known: Mapping[HostPort, PeerName]) -> dict[str, PeerName | None]:
+        """Return the peer at each target, by the best evidence; None if there is none."""
+        saved, neighbours = self._saved_peers(), self._sessions.peers_by_address()
+        peers = {}
+        for target in targets:
+            peer = self.named.get(target) or self.listed.get(target) or saved.get(target)
+            if peer is None and (address := parse_address(target, self._context.config.port)) is not None:
+                peer = neighbours.get((address.host, address.port)) or known.get(address)
+            peers[target] = peer
+        return peers
+
+    def _saved_peers(self) -> dict[str, PeerName]:
+        records = self._context.facts.of(self._context.me, TargetRecord)
+        return {record.name: PeerName(record.found_peer) for _, record in records if record.found_peer}
+
+    def _save(self, peers: Mapping[str, PeerName | None]) -> None:
+        for change in changes_to_name(self._context.facts, tuple(self.named), peers):
+            self._context.write(change)
