@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable
 
 from core.defaults import MTU_OVERHEAD
 from core.health.problems import Problem
+from core.types import HostPort
 
 SEE_CONNECTIONS = "see 'weave status connections' on both hosts"
 SAME_PASSWORD = "give all hosts the same password or token with 'weave set-password'"
@@ -67,6 +69,12 @@ def advice_for(codes: Iterable[Problem], host: str, port: int) -> str:
     """Return the advice for the problems with one host. `port` is the control port."""
     texts = dict.fromkeys(ADVICE[code] for code in codes if code in ADVICE)
     return "; ".join(texts).format(host=host, port=port, vxlan_port=port + 1, ports=ports_text(port)) or SEE_CONNECTIONS
+
+
+def connect_advice(address: HostPort, own_port: int) -> str:
+    """Return the advice for a host whose public address is not dialled."""
+    target = address.host if address.port == own_port else shlex.quote(str(address))
+    return f"to reach it at its public address, run 'weave connect {target}'"
 
 
 def ports_text(port: int) -> str:

@@ -20,9 +20,11 @@ from core.health.link_quality import loss_text
 from core.health.problems import Problem
 from core.mesh.build_status import NO_AGENT
 from core.mesh.capacity import REMEDY, nearly_full_warning
+from core.mesh.connections.peer_locations import is_public
 from core.mesh.status import ConnectionStatus, PeerLink, UnusedSubnet
+from core.types import HostPort
 from core.views import container_findings
-from core.views.advice import advice_for
+from core.views.advice import advice_for, connect_advice
 from core.views.advice import ports_text as ports_text
 from core.views.containers import CONNECTED, THIS_HOST, host_states
 from core.views.past_status import NOT_IN_HISTORY
@@ -128,6 +130,7 @@ def _connections(status: Status) -> Iterator[ReportedProblem]:
     peers = status.mesh.peers if any(line.peer is None for line in lines) else ()
     peer_at = {_host(link): link.peer for peer in peers for link in peer.links}
     routed = dict(status.mesh.next_hops)
+    unused_public: dict[str, HostPort] = dict(status.mesh.unused_public)
     reached = {peer.peer for peer in peers if peer.is_reachable and peer.peer in routed}
     for line in lines:
         if line.peer is not None:
@@ -139,6 +142,9 @@ def _connections(status: Status) -> Iterator[ReportedProblem]:
             peer = line.expected or peer_at.get(_host(line)) or ""
             is_harmless = line.code in NOT_AN_AGENT and (peer in reached or not line.outbound)
             problem = _no_connection(line, status.config.port)
+            if peer in unused_public and line.outbound and not is_public(_host(line)):
+                connect = connect_advice(unused_public[peer], status.config.port)
+                problem = replace(problem, advice=f"{connect}; otherwise, {problem.advice}")
             yield replace(problem, verdict=INFO if is_harmless else WARNING, peer=peer, subject=_host(line))
 
 

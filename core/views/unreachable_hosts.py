@@ -15,6 +15,7 @@ from core.mesh.connections.shared_subnets import is_private
 from core.mesh.status import PeerStatus
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.types import PeerName, address_text, is_v4
+from core.views.advice import connect_advice
 from core.views.containers import NOT_CONNECTED
 from core.views.status import Status
 
@@ -34,16 +35,28 @@ def with_unreachable_hosts(
             yield problem
             continue
         label, argument = _names_of(host, nicknames)
-        advice = "; if it is, ".join(filter(None, (f"check that {label} is up", problem.advice)))
+        advice = "; ".join(filter(None, (f"check that {label} is up", problem.advice)))
         if problem.code in NO_AGENT:
             advice += f"; {_remedies(argument, own_address)}"
         text, subject = f"{label} is unreachable: {problem.result}", host.nickname or host.peer
         yield replace(problem, result=text, advice=advice, kind=Problem.PEER_UNREACHABLE, subject=subject)
     for host in lost.values():
         label, argument = _names_of(host, nicknames)
-        advice = f"check that it is up, and run 'weave doctor' there; {_remedies(argument, own_address)}"
+        advice = _advice_without_attempt(status, host.peer, argument, own_address)
         text, subject = f"{label} is unreachable", host.nickname or host.peer
         yield ReportedProblem(WARNING, "peers", text, advice, host.peer, kind=Problem.PEER_UNREACHABLE, subject=subject)
+
+
+def _advice_without_attempt(status: Status, peer: PeerName, argument: str, own_address: str) -> str:
+    """Advise on a host for which no failed connection is shown."""
+    if peer in status.mesh.separated:
+        return (
+            "'weave forget' has separated it from this host; to join it again, run 'weave connect' with its address; "
+            f"if it is gone for good, run 'weave rmpeer {argument}'"
+        )
+    address = dict(status.mesh.unused_public).get(peer)
+    connect = "" if address is None else f"{connect_advice(address, status.config.port)}; "
+    return f"check that it is up, and run 'weave doctor' there; {connect}{_remedies(argument, own_address)}"
 
 
 def _names_of(host: PeerStatus, nicknames: Mapping[str, int]) -> tuple[str, str]:

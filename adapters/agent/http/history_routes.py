@@ -19,6 +19,7 @@ from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now
 from adapters.shared.options.settings import Settings
 from core.replica import Replica
+from core.views.sole_relay import sole_relay_note
 from core.views.why.evidence import LiveState
 from crdt.fact import Delta
 from crdt.store import Store
@@ -42,6 +43,7 @@ class HistoryRoutes(AgentPart):
     def routes(self) -> Iterable[Route]:
         """Return the routes. Those that read the history require root."""
         yield from routes_for(Audience.ROOT, [("GET", "/at", self._at), ("GET", "/why", self._why)])
+        yield Route("GET", "/sole-relay", self._sole_relay, Audience.ROOT)
         yield Route("GET", "/why/public", self._why_without_root, Audience.READERS)
 
     async def close(self, *, is_final: bool = False) -> None:
@@ -53,6 +55,11 @@ class HistoryRoutes(AgentPart):
         config, history, now_ms = self._settings.config, self._settings.data / HISTORY_FILE, now().wall_ms
         return await self.answer(lambda: history_text.at(config, history, now_ms, when, what, argument, form=form))
 
+    async def _sole_relay(self, _request: web.Request) -> web.Response:
+        """Explain which hosts would lose each other after `weave reset`."""
+        graph = self._replica.mesh.topology.session_graph
+        return web.Response(text=sole_relay_note(self._replica.facts, graph, self._settings.config.peer))
+
     async def _why_without_root(self, request: web.Request) -> web.Response:
         async with self._public_turn:
             return await self._why(request, is_root=False)
@@ -60,7 +67,8 @@ class HistoryRoutes(AgentPart):
     async def _why(self, request: web.Request, *, is_root: bool = True) -> web.Response:
         what, form = request.query.get("what", ""), request.query.get("format", "")
         links = {} if self._status is None else await self._status.measure_links()
-        agent = LiveState(links, frozenset(filter(self._replica.zone.is_present, self._replica.facts.peers())))
+        served = frozenset(filter(self._replica.zone.is_present, self._replica.facts.peers()))
+        agent = LiveState(links, served, self._replica.mesh.dialler.plan)
         # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None

@@ -18,6 +18,7 @@ from core.facts.removed_peers import removed_peers
 from core.facts.types import NAMES, Body, parse
 from core.health.link_quality import LinkQuality
 from core.ipam.peer_names import PeerLabels
+from core.mesh.connections.dial_plan import DialPlan
 from core.ordered_set import OrderedSet
 from core.types import Address, PeerName, address_text, utc_text
 from core.views.past_status import Past
@@ -38,6 +39,8 @@ class LiveState:
     """The measured quality of the links to this host's neighbours."""
     served: frozenset[PeerName] = frozenset()
     """The peers whose DNS records are served. That continues for some seconds without a route."""
+    dial_plan: DialPlan | None = None
+    """Whom this host dials, and why."""
 
 
 NOT_LIVE = LiveState()

@@ -1,4 +1,4 @@
-"""Explains a host's state for `weave why`: the route to it, its outages, its links, and how many addresses it owns.
+"""Explains a host's state for `weave why`: the route to it, where it is dialled, its outages, links and addresses.
 
 The explanation also shows whether the host was removed (`weave rmpeer`) or has lost its saved state.
 """
@@ -11,6 +11,8 @@ from dataclasses import replace
 from core.facts.keys import fence_key, link_key, peer_key, read_link_key, retired_key
 from core.facts.types import FenceRecord, LinkRecord, PeerRecord, RetiredRecord, TakeoverRecord
 from core.health.link_quality import loss_text, round_trip_text
+from core.mesh.connections.dial_plan import Rule
+from core.mesh.connections.peer_locations import parse_address
 from core.types import PeerName, duration_text
 from core.views.why.evidence import Evidence, Step, cited
 from core.views.why.outages import Outage, find_outages
@@ -34,6 +36,7 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
         headline = f"{name} is unreachable from this host"
     return headline, (
         *_route(evidence, peer),
+        *_dialling(evidence, peer),
         *_removed(evidence, peer),
         *_fenced(evidence, peer),
         *_outages(evidence, peer),
@@ -58,6 +61,24 @@ def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         loss = "" if quality.loss is None else f", loss {loss_text(quality)}"
         text = f"link to {evidence.of(hop)}: round trip {round_trip_text(quality)}{loss}"
         yield Step(text, depth=1, is_main=True)
+
+
+def _dialling(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
+    """Yield the first rule for each address at which this host dials a peer, and what excludes the other rules."""
+    plan = evidence.agent.dial_plan
+    if plan is None or peer == evidence.me:
+        return
+    rules: dict[str, Rule] = {}
+    for target, rule in plan.addresses_of(peer):
+        rules.setdefault(str(parse_address(target, evidence.past.context.config.port) or target), rule)
+    for address, rule in rules.items():
+        yield Step(f"this host dials it at {address}, because {rule.value}", is_main=True)
+    if peer in plan.excluded:
+        where = " elsewhere" if rules else ""
+        yield Step(f"this host does not dial it{where}, because {plan.excluded[peer].value}", is_main=True)
+    elif not rules:
+        reason = "a large network needs only some links" if plan.is_sparse else "it knows no address that it may use"
+        yield Step(f"this host does not dial it, because {reason}", is_main=True)
 
 
 def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
