@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import permutations
 from typing import Any
 
 from core.effects import Answer, Ok
@@ -19,6 +20,7 @@ from core.replica import Replica
 from core.types import RequestId
 from crdt.fact import Origin
 from sim.action import Action, action_name
+from sim.expected.groups import group_of
 from sim.expected.known_addresses import KnownAddresses
 from sim.expected.lock import ExpectedLock
 from sim.expected.state import ExpectedState, Pending, User
@@ -59,6 +61,10 @@ class Simulation:
         """Peers that operators have removed."""
         self.forgotten: OrderedSet[tuple[int, int]] = OrderedSet()
         """The hosts and targets of each `weave forget` that no `weave connect` has undone."""
+        self.ever_forgotten: OrderedSet[tuple[int, int]] = OrderedSet()
+        """The same, also if it was undone, which not all hosts may know."""
+        self.dividing: OrderedSet[tuple[int, int]] = OrderedSet()
+        """Those of them that may separate further hosts, because the target had not been retired."""
         self.retired: OrderedSet[int] = OrderedSet()
         """Hosts that were switched off for good. `scenario.members` no longer has them."""
         self.reinstalled: OrderedSet[int] = OrderedSet()
@@ -190,11 +196,30 @@ class Simulation:
     def _remembers(self, host: Host, other: Host) -> bool:
         """Return whether a host has met another at its present address, and has had no reason to forget that."""
         may_be_removed = other.config.peer in self.called_dead or other.config.ephemeral_ms > 0
-        if may_be_removed or "delete-node" in self.done or "forget-target" in self.done:
+        if may_be_removed or "delete-node" in self.done or self.may_be_separated(host, other):
             return False
         is_on_lan = self.world.network.lans.are_shared(host.index, other.index) and host.config.has_password
         is_link = is_on_lan or not self.scenario.sparse
         return is_link and host.config.discovery and self.known_addresses.is_current(host, other)
+
+    def may_be_separated(self, one: Host, other: Host) -> bool:
+        """Return whether a `weave forget` concerns two hosts: it names them, or no other launch targets join them."""
+        if (one.index, other.index) in self.ever_forgotten or (other.index, one.index) in self.ever_forgotten:
+            return True
+        if not self.dividing:
+            return False
+        members = [host for host in self.world.hosts if not self._may_have_left(host)]
+        targets = [
+            (host.index, target.index)
+            for host, target in permutations(members, 2)
+            if self.world.network.addresses.own(target.index) in host.config.targets and self.can_dial(host, target)
+            if (host.index, target.index) not in self.ever_forgotten
+        ]
+        return other.index not in group_of(one.index, targets)
+
+    def _may_have_left(self, host: Host) -> bool:
+        is_removed = host.config.peer in self.called_dead or host.config.ephemeral_ms > 0
+        return is_removed or host.index in self.retired or not self.has_memory(host)
 
     def _are_all_nodes_listed(self) -> bool:
         server = self.api_server

@@ -1,14 +1,14 @@
 """Checks the simulator's invariant I25: hosts that have met on a LAN reconnect after faults end, without a third host.
 
 It applies to two hosts that once had a working link over their shared subnet, and still have the disks that they had
-then. It does not apply after an operator has forgotten, removed or renumbered a host, or in a large network, whose
-hosts keep only some links.
+then. It does not apply after an operator has separated the two, or removed or renumbered a host, or in a large network,
+whose hosts keep only some links.
 """
 
 from __future__ import annotations
 
 from core.facts.keys import link_key
-from core.facts.types import ForgottenRecord, LinkRecord
+from core.facts.types import LinkRecord
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from crdt.fact import Origin
@@ -41,7 +41,7 @@ class LanChecks:
             pair = near.facts.me, far.facts.me
             if _reports_link(near, one, other) and _reports_link(near, other, one):
                 self._met.add(pair)
-            is_excused = simulation.called_dead or near.facts.has(ForgottenRecord) or far.facts.has(ForgottenRecord)
+            is_excused = simulation.called_dead or simulation.may_be_separated(one, other)
             is_excused = is_excused or "renumber" in simulation.done
             if is_late and pair in self._met and not is_excused and not near.mesh.reachable(other.config.peer):
                 raise Violation(f"I25: {one.name} and {other.name} have met on their LAN, but do not reconnect")

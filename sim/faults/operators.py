@@ -105,6 +105,9 @@ class ForgetTarget(HostAction):
         host = simulation.world.hosts[self.host]
         if host.replica is not None:
             simulation.forgotten.add((self.host, self.target))
+            simulation.ever_forgotten.add((self.host, self.target))
+            if self.target not in simulation.retired:
+                simulation.dividing.add((self.host, self.target))
         return simulation.operate(host, Forget((simulation.world.network.addresses.own(self.target),)))
 
     def caption(self, names: tuple[str, ...]) -> str:

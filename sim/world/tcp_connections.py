@@ -95,6 +95,8 @@ class Connection:
     """The id of the session that both ends negotiated."""
     key: bytes | None = None
     """The password with which both ends authenticated; None without encryption."""
+    is_public: bool = False
+    """Whether it leads to the public address of a server (`Lans.servers`)."""
     is_broken: bool = False
     """Whether it was reset in the network, so that data in flight is lost."""
     is_forgotten: bool = False

@@ -93,8 +93,8 @@ class TcpHandshakes:
             if before.connection is not None:
                 self._abort(before.connection, before.connection.ends[0])
         name, _, port = target.partition(":")
-        index = self._network.addresses.host_at(name)
-        other = None if index is None else self._hosts[self._network.lans.reached(host.index, index)]
+        index = self._network.lans.dialled(host.index, name)
+        other = None if index is None else self._hosts[index]
         if other is None or other.config.port != (int(port) if port else host.config.port):
             attempt = self._in_progress[host.index, target] = Call(host, host.life, host, target)
             self._schedule(NO_ROUTE_US, lambda: self._fail(attempt, "no route to host", Problem.HOST_UNREACHABLE))
@@ -160,7 +160,7 @@ class TcpHandshakes:
             or other.is_powered_off
             or other.clock.is_stopped
             or self._network.nat(other.index, attempt.host.index) is not None
-            or self._network.addresses.host_at(attempt.target.partition(":")[0]) is None
+            or self._network.lans.dialled(attempt.host.index, attempt.target.partition(":")[0]) is None
         ):
             return
         life = other.life
@@ -188,6 +188,7 @@ class TcpHandshakes:
         near, far = _new_end(host, host.life), _new_end(other, other_life)
         attempt.connection = connection = self._network.connect(near, far)
         connection.key = common[0]
+        connection.is_public = attempt.target.partition(":")[0] == self._network.addresses.public(other.index)
         if connection.key is not None and host.config.credentials.host_key and other.config.credentials.host_key:
             host.proved[near.link], other.proved[far.link] = other.config.credentials, host.config.credentials
         self._begin(connection, near, attempt)
@@ -221,7 +222,7 @@ class TcpHandshakes:
         del self._handshakes[end.host, end.link]
         host.links[end.link] = (connection, end)
         if call is None:
-            remote, target = self._source_address(connection.ends[0], end), None
+            remote, target = self._source_address(connection), None
         else:
             self._end(call)
             remote, target = HostPort(call.target.partition(":")[0], call.other.config.port), call.target
@@ -232,7 +233,7 @@ class TcpHandshakes:
             target=target,
             session=connection.session,
             is_sealed=connection.key is not None,
-            local=self._network.addresses.own(host.index),
+            local=self._public_end(connection, end) or self._network.addresses.own(host.index),
             by_old_password=connection.key != host.keys[0],
             credentials=host.proved.get(end.link, Credentials()),
         )
@@ -251,10 +252,16 @@ class TcpHandshakes:
         if self._in_progress.get(key) is attempt:
             del self._in_progress[key]
 
-    def _source_address(self, near: End, far: End) -> HostPort:
+    def _source_address(self, connection: Connection) -> HostPort:
         """Return the source address of a connection, as the acceptor sees it."""
+        near, far = connection.ends
         port = FIRST_EPHEMERAL_PORT + near.link % FIRST_EPHEMERAL_PORT
-        return HostPort(self._network.address_seen(near.host, far.host), port)
+        return HostPort(self._public_end(connection, near) or self._network.address_seen(near.host, far.host), port)
+
+    def _public_end(self, connection: Connection, end: End) -> str:
+        """Return the public address of a server, if its end of a connection uses that; otherwise an empty string."""
+        is_used = connection.is_public and end.host in self._network.lans.servers
+        return self._network.addresses.public(end.host) if is_used else ""
 
 
 def _awaits_syn_ack(attempt: Call) -> bool:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import subprocess
 from dataclasses import replace
+
+import pytest
 
 from core.effects import Dial
 from core.replica import Replica
@@ -10,6 +13,7 @@ from core.views.status import Status
 from sim.actions import HostIndex, Kill, Start
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
+from tests.support.released_agent import Release
 from tests.unit.sim.watched import SimulatedNetwork
 
 VPS, ANN, BOB, FAR, STRANGER = map(HostIndex, range(5))
@@ -51,4 +55,15 @@ def reconfigure(network: SimulatedNetwork, host: HostIndex, **options: object) -
     network.perform(Kill(host))
     machine = network.world.hosts[host]
     machine.config = replace(machine.config, **options)  # type: ignore[arg-type]  # tests may set any option
+    network.perform(Start(host))
+
+
+def run_release(network: SimulatedNetwork, host: HostIndex, commit: str) -> None:
+    """Restart a host with the code of a release. Skips in a shallow clone."""
+    try:
+        release = Release(commit)
+    except subprocess.CalledProcessError:
+        pytest.skip(f"this copy of the repository lacks the commit {commit}")
+    network.perform(Kill(host))
+    network.world.hosts[host].make = release.start
     network.perform(Start(host))
