@@ -161,6 +161,8 @@ class Mesh(Component):
         self.transport_selection.facts_changed()
         self.sparse_graph.facts_changed()
         self.gossip.facts_changed()
+        self.sessions.report_lost_links()
+        self.topology.lost_links = self.sessions.lost_links.of_neighbours
         # Once in sync, this host may remove routes from the kernel. So the graph must be read again before that.
         is_urgent = self.in_sync and not self._was_in_sync
         self._was_in_sync = self.in_sync
@@ -195,10 +197,11 @@ class Mesh(Component):
         return self._is_alone or self.gossip.has_caught_up
 
     def state(self) -> tuple[object, ...]:
-        """Return a value that changes whenever the sessions, the private links or `in_sync` do."""
+        """Return a value that changes whenever the sessions, the private or lost links, or `in_sync` do."""
         sessions = self.sessions
         policies = self.transport_selection.link_policies
-        return self.in_sync, policies, sessions.terminations, sessions.own_links.private_version
+        lost_links = sessions.lost_links.of_neighbours
+        return self.in_sync, policies, sessions.terminations, sessions.own_links.private_version, lost_links
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         """Send a message to any peer, relayed if necessary; return False if there is no route."""
@@ -226,6 +229,7 @@ class Mesh(Component):
         """Yield the current alarms."""
         context = self._context
         yield from self.gossip.problems()
+        yield from self.sessions.lost_links.problems()
         yield from self.sessions.duplicate_peers.problems()
         yield from password_alarms(context.config, self.sessions.all())
         if context.is_shut_out:

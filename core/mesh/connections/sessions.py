@@ -33,6 +33,7 @@ from core.mesh.connections.session import (
     SessionState,
     limit_of,
 )
+from core.mesh.routing.lost_links import LostLinks
 from core.mesh.routing.stalled_neighbours import DISCONNECTED
 from core.mesh.status import OURSELF
 from core.mesh.transports.allowed_transports import (
@@ -115,6 +116,7 @@ class Sessions(Component):
         self._context = context
         self._transports = transports
         self.own_links = transports.own_links
+        self.lost_links = LostLinks(context, self.own_links)
         self.listeners: tuple[SessionListener, ...] = ()
         """Notified of each session, in this order."""
         self.take_expected_peers: Callable[[str], ExpectedPeers] = lambda _: ANY_PEER
@@ -342,6 +344,8 @@ class Sessions(Component):
             self._transports.neighbour_prober(peer, is_away=message.is_unprobed)
             if message.answers:
                 self._existing_answered(session, message.answers)
+            elif not message.asks:
+                self.lost_links.set_report(peer, message.lost_links)
 
     def _renewal_requested(self, session: Session, _message: Renew) -> None:
         if session.outbound:
@@ -417,7 +421,16 @@ class Sessions(Component):
                 self._context.mark("sessions.silent-peer")
                 self.close(session, f"nothing received for {SILENCE_MS // 1000} seconds", Problem.CONNECTION_STALLED)
             else:
-                self._context.emit(Send(link, Heartbeat()))
+                self._send_heartbeat(link)
+
+    def _send_heartbeat(self, link: LinkId, *, is_unprobed: bool = False) -> None:
+        self._context.emit(Send(link, Heartbeat(is_unprobed=is_unprobed, lost_links=self.lost_links.own_report)))
+
+    def report_lost_links(self) -> None:
+        """Notify the neighbours at once if the links that this host cannot withdraw have changed."""
+        if self.lost_links.refresh():
+            for peer, link in self._by_peer.items():
+                self._send_heartbeat(link, is_unprobed=peer in self._notified_unprobed)
 
     def _notify_unprobed(self) -> None:
         """Notify neighbours while this host's prober is unavailable and cannot reply to probes, and when it is back."""
@@ -425,7 +438,7 @@ class Sessions(Component):
         for peer in dict.fromkeys((*self._notified_unprobed, *unprobed)):
             link = self._by_peer.get(peer)
             if link is not None:
-                self._context.emit(Send(link, Heartbeat(is_unprobed=peer in unprobed)))
+                self._send_heartbeat(link, is_unprobed=peer in unprobed)
         self._notified_unprobed = tuple(unprobed)
         if unprobed:
             self._context.timer(PROBER_DOWN_TIMER, PROBER_DOWN_NOTICE_MS)
@@ -503,6 +516,8 @@ class Sessions(Component):
             self.own_links.put(hello.peer, record)
         for listener in self.listeners:
             listener.session_up(session.link, hello.peer)
+        if self.lost_links.own_report is not None:
+            self._send_heartbeat(session.link)
 
     def _forget_failed_attempts(self, session: Session) -> None:
         """Hide the failed attempts of a host that has connected: it has used its other password, or was corrected."""
@@ -607,6 +622,7 @@ class Sessions(Component):
 
     def _retract_link(self, peer: PeerName) -> None:
         self._transports.forget(peer)
+        self.lost_links.set_report(peer, None)
         self.own_links.remove(peer)
 
 

@@ -49,6 +49,8 @@ class Topology:
         """By peer: the other ends of the links that it reports as silent."""
         self.fallback: Fallback | None = None
         """The routes over silent links. A new object after each change."""
+        self.lost_links: tuple[tuple[PeerName, PeerName], ...] = ()
+        """The published links that neighbours have lost, but cannot withdraw; see `core.mesh.routing.lost_links`."""
         self._relinked.add_all(context.facts.peers())
         self._graph = Graph.of((context.me,), ())
         self._session_graph = self._graph
@@ -146,7 +148,8 @@ class Topology:
 
     def _version(self) -> tuple[object, ...]:
         context = self._context
-        return (*context.facts.version(LinkRecord, PeerRecord), bool(context.journal_error), context.excluded)
+        facts_version = context.facts.version(LinkRecord, PeerRecord)
+        return (*facts_version, bool(context.journal_error), context.excluded, self.lost_links)
 
     def _take_failures(self) -> bool:
         """Return whether a peer whose links have changed since the last call reports a link failure."""
@@ -162,6 +165,9 @@ class Topology:
         if excluded:
             # A host that is down, or cannot write to its journal, still reports its link to a revoked host.
             graph, session_graph = isolate(graph, excluded), isolate(session_graph, excluded)
+        if self.lost_links:
+            cut_off = self._behind_lost_links(session_graph)
+            graph, session_graph = isolate(graph, cut_off), isolate(session_graph, cut_off)
         if self._context.journal_error:
             graph = self._without_unsaved_links(graph)
         for peer in self._relinked:
@@ -185,6 +191,18 @@ class Topology:
         self._session_graph = session_graph
         self._throttle.ran(self._context.at.mono_ms, hold_min_ms=self._quiet_ms, peers=len(graph.names))
         return is_new
+
+    def _behind_lost_links(self, graph: Graph) -> list[PeerName]:
+        """Return the peers that have no path without the lost links.
+
+        A lost link to any other peer stays in the graphs, because hosts without the report must get the same routes.
+        """
+        me, adjacency = self._context.me, list(graph.adjacency)
+        for one, other in self.lost_links:
+            if one in graph.indices and other in graph.indices and other != me:
+                _set_link(adjacency, graph.indices[one], graph.indices[other], is_there=False)
+        remaining = Graph(graph.names, graph.indices, tuple(adjacency))
+        return sorted(graph.reachable(me) - remaining.reachable(me))
 
     def _without_unsaved_links(self, graph: Graph) -> Graph:
         """Return the graph for frames without the links that this host could not write to its disk.
