@@ -25,7 +25,7 @@ from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.addresses import Addresses
 from sim.world.lans import Lans
-from sim.world.latency_and_loss import STALL_US, Link, Path, message_size, random_path
+from sim.world.latency_and_loss import STALL_US, TOTAL_LOSS, Link, Path, message_size, random_path
 
 TCP_TIMEOUT_US = 30_000_000
 """A segment that stays unacknowledged for this long ends the connection for its sender."""
@@ -181,8 +181,12 @@ class Network:
 
     def passes(self, source: int, target: int) -> bool:
         """Return whether the path from one host to another is up."""
-        pair = source, target
-        return pair not in self._cuts and pair not in self._walls
+        return not self._drops_everything(source, target) and (source, target) not in self._walls
+
+    def loss_percent(self, source: int, target: int) -> int:
+        """Return the packet loss from one host to another."""
+        link = self._links.get((source, target))
+        return self._loss_percent if link is None else max(self._loss_percent, link.path.loss_percent)
 
     def carries(self, source: int, target: int, transport: str) -> bool:
         """Return whether the network lets a transport's frames pass from one host to another."""
@@ -197,8 +201,8 @@ class Network:
         )
 
     def is_cut(self, one: int, other: int) -> bool:
-        """Return whether a partition separates two hosts in either direction."""
-        return (one, other) in self._cuts or (other, one) in self._cuts
+        """Return whether a partition or total loss separates two hosts in either direction."""
+        return self._drops_everything(one, other) or self._drops_everything(other, one)
 
     def is_intact(self, source: int, target: int) -> bool:
         """Return whether messages of any size arrive uncorrupted, and no NAT expires a connection that is in use."""
@@ -269,6 +273,7 @@ class Network:
     def lose(self, percent: int) -> None:
         """Set the minimum packet loss of all paths."""
         self._loss_percent = percent
+        self._release_all()
 
     def cut(self, source: int, target: int) -> None:
         """Drop all traffic from one host to another."""
@@ -346,6 +351,9 @@ class Network:
         self._end(connection, end, "connection reset by peer")
 
     # Helpers.
+
+    def _drops_everything(self, source: int, target: int) -> bool:
+        return (source, target) in self._cuts or self.loss_percent(source, target) >= TOTAL_LOSS
 
     def _link(self, source: int, target: int) -> Link:
         link = self._links.get((source, target))
