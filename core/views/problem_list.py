@@ -174,12 +174,13 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
 
 
 def _lossy_links(status: Status) -> Iterator[ReportedProblem]:
-    lines = {line.peer: line for line in status.mesh.connections if line.state == "established"}
+    """Yield the links that keep losing packets, also while the loss has taken them down."""
+    addresses = {line.peer or line.expected: _host(line) for line in status.mesh.connections}
     for peer, quality in status.link_quality.items():
-        if quality.is_loss_lasting and (line := lines.get(peer)) is not None:
-            name = line.nickname or peer
+        if quality.is_loss_lasting:
+            name = next((host.nickname for host in status.mesh.peers if host.peer == peer), "") or peer
             text = f"the link to {name} keeps losing packets: {loss_text(quality)} of round trips"
-            advice = advice_for((Problem.PACKET_LOSS,), _host(line), status.config.port)
+            advice = advice_for((Problem.PACKET_LOSS,), addresses.get(peer, "ADDRESS"), status.config.port)
             yield ReportedProblem(WARNING, "peers", text, advice, peer, code=Problem.PACKET_LOSS, subject=name)
 
 
