@@ -23,6 +23,8 @@ SLOW_US, ROUND_TRIP_MAX_US = 500_000, 2_000_000
 """The round-trip times above which a line is slow, and above which nothing is promised."""
 SLOW_EXTRA_US = 25_000_000
 """How much longer a slow line must have worked. Connecting, probing and gossip take about a dozen round trips."""
+LOSS_MAX_PERCENT = 30
+"""The packet loss above which nothing is promised: whether a dial succeeds in time is then a matter of chance."""
 HOSTS_MAX = 16
 """With more running hosts, tracking all pairs would take most of a run's time."""
 FIRST_DIALS_US = 20_000_000
@@ -122,6 +124,8 @@ class WorkingPaths:
         if not transports[-1] or not all(network.is_intact(*ends) for ends in directions):
             return None
         if not any(key in other.keys for key in one.keys) or any(ends in simulation.forgotten for ends in directions):
+            return None
+        if any(network.loss_percent(*ends) > LOSS_MAX_PERCENT for ends in directions):
             return None
         if _has_dead_connection(one, other) or _has_dead_connection(other, one):
             return None
