@@ -46,13 +46,15 @@ I32 A service on a named network keeps its address when it restarts on its host.
 I33 After faults end, every host calls a placed Compose project healthy exactly if it is.
 I34 After faults end, every host publishes the facts that describe it.
 I35 A host whose disk is restored or wiped loses no fact that a restart keeps, apart from the documented exceptions.
+I36 Groups that were separated with `weave forget` stay apart through restarts and restores, until `weave connect`.
+I37 Forgetting a retired host separates no others.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
 `networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
 `address_requests`, I32 in `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I35 in `restored_facts`,
-and the others here, in `rings` and in `replicas`.
+I36 and I37 in `separation`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -100,6 +102,7 @@ from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, contradiction_count, exceeded_limit, view_difference
 from sim.checks.restored_facts import RestoredFactChecks
 from sim.checks.rings import RingChecks
+from sim.checks.separation import SeparationChecks
 from sim.checks.working_paths import WorkingPaths
 from sim.expected.state import Violation
 from sim.faults.operators import Relaunch
@@ -141,6 +144,7 @@ class Checks:
         self._contradictions: dict[tuple[int, int], int] = {}
         """By host and life: how often it has received contradictory gossip."""
         self._paths = WorkingPaths(simulation)
+        self._separation = SeparationChecks(simulation, self._paths)
         self.connectivity = ConnectivityChecks(simulation, self._paths)
         self.requests = AddressRequestChecks(
             simulation, self._facts, rings=self._rings, availability=self._availability, paths=self._paths
@@ -241,6 +245,7 @@ class Checks:
 
         Effects are checked when they are executed.
         """
+        self._separation.applied(host, event)
         self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
         for effect in effects:
             if isinstance(effect, ListContainers | SetRelay):
@@ -272,6 +277,7 @@ class Checks:
     def probe(self) -> None:
         """Check I27 and I30, which count seconds. This is cheaper than `snapshot`."""
         self._paths.look()
+        self._separation.snapshot()
         self.connectivity.snapshot()
         self._availability.snapshot()
 
