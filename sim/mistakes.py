@@ -15,6 +15,7 @@ from dataclasses import fields
 from core.types import address_of, cidr_of
 from sim import actions
 from sim.action import Action, ActionCategory, HostIndex
+from sim.expected.groups import group_of
 from sim.faults.links import LinkAction
 from sim.line_forms import can_match, forms_of
 from sim.scenario import PARTS, REACHES, WILDCARD, Expectation, Scenario, has_wildcard
@@ -85,6 +86,24 @@ def expectation_mistakes(scenario: Scenario, *, has_generated_steps: bool = Fals
                 f"{field}: {pattern!r} can never match a whole line of {part!r} ({PARTS[part]}); "
                 "check the spelling of names, and write '...' for the rest of the line"
             )
+
+
+def missing_targets(scenario: Scenario) -> list[str]:
+    """Return advice for a failed run if some hosts could never find each other, because they have no targets.
+
+    This is no mistake in itself: a scenario may launch separate networks on purpose.
+    """
+    pairs = [(index, int(target)) for index, host in enumerate(scenario.hosts) for target in host.targets]
+    connects = (step.action for step in scenario.steps if isinstance(step.action, actions.ConnectTo | actions.Join))
+    pairs += [(action.host, action.target) for action in connects]
+    diallers = {dialler for dialler, _ in pairs}
+    passive = [host.nickname for index, host in enumerate(scenario.hosts) if index not in diallers]
+    if scenario.cluster or not passive or len(group_of(0, pairs)) == len(scenario.hosts):
+        return []
+    return [
+        f"{_listed(passive)} {'have' if passive[1:] else 'has'} no targets, so the hosts form separate networks "
+        "(set 'targets' to the hosts that each one dials)"
+    ]
 
 
 def _check_steps(scenario: Scenario) -> None:

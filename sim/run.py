@@ -35,7 +35,7 @@ from sim.faults.links import Heal
 from sim.faults.workload import Workload
 from sim.generate import PROFILES as PROFILES
 from sim.generate import draw
-from sim.mistakes import check_intent
+from sim.mistakes import check_intent, missing_targets
 from sim.recovery import RecoveryTimer
 from sim.scenario import Expectation, Scenario, Step
 from sim.scenario_file import ScenarioError, resolved
@@ -302,6 +302,8 @@ class Run:
         try:
             check_expectation(self.simulation, expectation)
             is_met = True
+        except Violation as error:
+            raise Violation("; ".join((str(error), *missing_targets(self.scenario)))) from error
         finally:
             self.expectations.append(CheckedExpectation(self.world.now_us, expectation, is_met))
 
@@ -337,7 +339,7 @@ class Run:
         end_faults(self.simulation)
         self.checks.performed(Heal())
         if problems := self._converge(SETTLE_US):
-            raise Violation("I8: " + "; ".join(problems))
+            raise Violation("I8: " + "; ".join((*missing_targets(self.scenario), *problems)))
         self.checks.check_final_state()
         return self.world.now_us - begin_us
 

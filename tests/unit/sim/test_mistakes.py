@@ -86,3 +86,11 @@ def test_expectation_that_cannot_match_is_a_warning_in_a_file(
         assert not play(load(path.read_text())).violation
     assert cli.main(["replay", str(path)]) == 0
     assert capsys.readouterr().err.startswith(f"weave sim: warning: {path}: field 'expect[0].shows': 'bob' can never")
+
+
+def test_failure_names_the_hosts_without_targets_only_if_they_are_separate() -> None:
+    apart = replace(SCENARIO, hosts=(HostSpec("ann"), HostSpec("bob")))
+    unmet = (Expectation(500, ("ann",), "terminations", "7"),)
+    assert play(apart).violation.startswith("I8: ann, bob have no targets")
+    assert "ann, bob have no targets" in play(replace(apart, expect=unmet)).violation
+    assert play(replace(SCENARIO, expect=unmet)).violation.endswith("and shows '0'")
