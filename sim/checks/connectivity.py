@@ -100,9 +100,7 @@ class ConnectivityChecks:
 
     def _is_overdue(self, one: Host, other: Host, loss: _Loss, failing_us: int) -> bool:
         now_us, paths, pair = self._world.now_us, self._paths, (one.index, other.index)
-        since_us = max(paths.since_us[pair], loss.since_us)
-        if not are_connected(one, other):
-            since_us = max(since_us, paths.frozen_us)
+        since_us = max(paths.since_us[pair], loss.since_us, self._frozen_relay_us(one, other))
         if now_us - since_us < SETTLED_US:
             return False
         changed_us = max(paths.changed_us, self._disturbed_us)
@@ -111,6 +109,12 @@ class ConnectivityChecks:
             is_repeated = loss.what == "routing" and self._unrouted_us.get(pair, -1) >= stable_us
             return now_us > failing_us or is_repeated
         return now_us - max(failing_us, changed_us) >= FAILOVER_US or now_us - failing_us >= SETTLED_US
+
+    def _frozen_relay_us(self, one: Host, other: Host) -> int:
+        """Return when the traffic of two hosts may last have depended on a relay that could not adapt its routes."""
+        # A TCP connection alone proves no direct link: it stays open for a while after its path has failed.
+        direct_us = self._paths.direct_since_us(one, other) if are_connected(one, other) else None
+        return self._paths.frozen_us if direct_us is None else min(direct_us, self._paths.frozen_us)
 
     def _prober(self, host: Host) -> _Prober | None:
         """Return the container that has probed so far, or else the oldest one that is running."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import Invite, Join
+from sim.actions import Attach, Cut, Invite, Join, Pause
 
 NAMES = ("relay", "ann", "bob", "cid")
 HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
@@ -15,3 +15,14 @@ def test_member_cannot_join_with_an_invitation_that_was_never_issued() -> None:
     assert not report.violation
     assert len(report.refused) == 1
     assert [step.at_ms for step in report.skipped] == [500]
+
+
+def test_link_may_fail_while_a_relay_is_paused() -> None:
+    steps = (
+        Step(2_000, Attach("ann", "web")),
+        Step(2_000, Attach("bob", "db")),
+        Step(38_000, Pause("relay", 120_000, with_sleeve=False)),
+        Step(40_000, Cut("ann", "bob")),
+        Step(40_000, Cut("bob", "ann")),
+    )
+    assert not play(Scenario("1", HOSTS, "10.32.0.0/16", "seed", 70_000, steps)).violation
