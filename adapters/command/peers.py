@@ -6,6 +6,7 @@ import sys
 
 from adapters.command.arguments import Arguments
 from adapters.command.common import request_or_fail
+from adapters.shared.command_line import print_stderr
 from adapters.shared.http_message import quoted
 
 
@@ -31,7 +32,7 @@ def connect(args: list[str]) -> str:
 def forget(args: list[str]) -> str:
     """Remove connection targets. Existing connections stay open. Raises: UsageError, Failure."""
     peers = Arguments("forget", args).expect("<peer>", optional=None)
-    request_or_fail("POST", "/forget", [("peer", peer) for peer in peers])
+    print_stderr(request_or_fail("POST", "/forget?remark=true", [("peer", peer) for peer in peers]).rstrip())
     return ""
 
 

@@ -63,9 +63,10 @@ class PeerRoutes(AgentPart):
         return web.Response(status=400, text="\n".join(problems) + "\n") if problems else web.Response()
 
     async def _forget(self, request: web.Request) -> web.Response:
-        peers = (await read_form(request, size_max=LIST_SIZE_MAX)).values("peer")
-        reply = await self._requests.command(Forget(_without_tokens(peers)))
-        return web.Response(status=400, text=f"{reply.why}\n") if isinstance(reply, Refusal) else web.Response()
+        """Remove targets. With `remark=true`, the response has a line for each peer that matched none."""
+        form = await read_form(request, size_max=LIST_SIZE_MAX)
+        reply = await self._requests.command(Forget(_without_tokens(form.values("peer"))))
+        return answer(reply) if isinstance(reply, Refusal) or form.value("remark") == "true" else web.Response()
 
     async def _prime(self, _request: web.Request) -> web.Response:
         return await self._commands.carry_out(Prime())

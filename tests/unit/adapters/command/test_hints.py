@@ -13,14 +13,7 @@ from adapters.shared import agent_queries
 from adapters.shared.agent_client import NotRunning
 
 ME, OTHER = "02:00:00:00:00:01", "02:00:00:00:00:02"
-PEERS = {
-    "Router": {
-        "Name": ME,
-        "Targets": ["host2", "10.0.0.3:7000"],
-        "Connections": [{"Address": "10.0.0.2:6783"}],
-        "Peers": [{"Name": OTHER, "NickName": "shop"}],
-    },
-}
+PEERS = {"Router": {"Name": ME}}
 AGENT = {"/peers": PEERS, "/ps": f"weave:expose {ME} 10.32.0.1/12\n", "/services?format=json": []}
 GetHint = Callable[..., str]
 
@@ -38,19 +31,13 @@ def get_hint(monkeypatch: pytest.MonkeyPatch) -> GetHint:
 
         monkeypatch.setattr(hints, "query", lambda path, route, **_: send_request(path, "GET", route))
         monkeypatch.setattr(agent_queries, "send_request", send_request)
-        return hints.hint_for(verb, args.split())("")
+        return hints.hint_for(verb, args.split())("10.32.0.1\n")
 
     return hint
 
 
 def with_service(**service: object) -> dict[str, object]:
     return {**AGENT, "/services?format=json": [{"Name": "db", "Hosts": [], "Endpoints": [], **service}]}
-
-
-def test_forget_hints_at_unknown_peers(get_hint: GetHint) -> None:
-    assert get_hint("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", AGENT) == ""
-    assert get_hint("forget", "host2 host9", AGENT).startswith("host9: no such peer; ")
-    assert get_hint("forget", "a b", AGENT).startswith("a, b: no such peers; ")
 
 
 def test_hide_hints_that_the_address_was_not_exposed(get_hint: GetHint) -> None:
@@ -75,9 +62,8 @@ def test_hide_hints_at_services_that_still_use_the_address(
     assert ("for its services (db)" in get_hint("hide", "", with_service(**service))) == has_hint
 
 
-@pytest.mark.parametrize("verb", ["forget", "hide"])
-def test_no_hint_is_printed_if_the_agent_is_unreachable(get_hint: GetHint, verb: str) -> None:
-    assert get_hint(verb, "web", {}) == ""
+def test_no_hint_is_printed_if_the_agent_is_unreachable(get_hint: GetHint) -> None:
+    assert get_hint("hide", "web", {}) == ""
 
 
 def test_ps_hints_at_requested_containers_that_are_not_attached() -> None:

@@ -15,7 +15,7 @@ from tests.unit.adapters.command.fake_servers import FakeHost
         ("connect a [fd00::1]:7000", "POST /connect peer=a&peer=[fd00::1]:7000"),
         ("connect --replace a", "POST /connect peer=a&replace=true"),
         ("connect --replace", "POST /connect replace=true"),
-        ("forget a b", "POST /forget peer=a&peer=b"),
+        ("forget a b", "POST /forget?remark=true peer=a&peer=b"),
         ("rmpeer a", "DELETE /peer/a?force=false"),
         ("rmpeer a --force b c", "DELETE /peer/a?force=true&also=b&also=c"),
     ],

@@ -66,7 +66,14 @@ NEED_THE_DISK = (
     *("dns-add 192.0.2.8 -h nas", "dns-remove 192.0.2.7", "dns-remove ./web"),
 )
 EMPTY_WITH_A_MEANING = ("dns-add -h note --txt ''", "attach --mac '' ./db", "service export game 81 --check ''")
-OTHER_CHANGES = ("connect --replace", "forget 127.0.0.2", "detach ./web", "expose -h gate", "hide", "ipam gc script")
+OTHER_CHANGES = (
+    "connect --replace",
+    "forget 127.0.0.2:6783",
+    "detach ./web",
+    "expose -h gate",
+    "hide",
+    "ipam gc script",
+)
 
 
 @pytest.fixture
@@ -138,3 +145,16 @@ def test_a_change_that_a_full_disk_refuses_never_takes_effect(
         assert weave(command_line) == 1
     assert host.state() == before
     assert "cannot save: no space left" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "command_line",
+    ["forget nobody", "forget ''", "dns-remove ./web -h other", "hide 10.32.0.9/24", "hide net:10.32.0.128/25"],
+)
+def test_a_removal_that_matches_nothing_says_so(
+    host: ContractHost, capsys: pytest.CaptureFixture[str], command_line: str
+) -> None:
+    before = host.state()
+    assert weave(command_line) == 0
+    assert capsys.readouterr().err.strip()
+    assert host.state() == before
