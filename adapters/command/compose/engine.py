@@ -17,6 +17,7 @@ from adapters.command.compose.config import ComposeError, Fields, read_config
 from adapters.command.compose.project import Project, unescaped
 from adapters.command.compose.situation import DockerNetwork, Image
 from adapters.command.docker_queries import TIMEOUT_S, send_request
+from adapters.shared.child_output import run_shown
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, Json, parse_container
@@ -171,13 +172,18 @@ class Daemon:
 
 def run(*command: str, is_shown: bool = False, stdin: str = "", **env: str) -> str:
     """Run a program, and return its output unless that is shown."""
+    environment = os.environ | env
     try:
-        result = subprocess.run(
-            command, input=stdin, capture_output=not is_shown, env=os.environ | env, encoding="utf-8", errors="replace"
-        )
+        if is_shown:
+            status = run_shown(command, stdin, environment)
+            output, reason = "", "fix the error above, and repeat this command"
+        else:
+            result = subprocess.run(
+                command, input=stdin, capture_output=True, env=environment, encoding="utf-8", errors="replace"
+            )
+            status, output, reason = result.returncode, result.stdout, result.stderr.strip()
     except OSError as error:
         raise Failure(f"cannot run {command[0]}: {error.strerror}") from error
-    if result.returncode:
-        advice = "fix the error above, and repeat this command"
-        raise Failure(f"'{' '.join(command)}' failed: {advice if is_shown else result.stderr.strip()}")
-    return result.stdout or ""
+    if status:
+        raise Failure(f"'{' '.join(command)}' failed: {reason}")
+    return output
