@@ -15,7 +15,7 @@ from tests.support import debian_root
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
-from tests.support.releases import VERSION_0_10_0, released_archive
+from tests.support.releases import VERSION_0_10_0, VERSION_0_11_0, released_archive
 
 REGISTRY = "127.0.0.1:5000"
 REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
@@ -31,6 +31,12 @@ def serve_registry(host: DockerHost, log: Path) -> None:
     host("sh", "-ec", "cat >/tmp/registry.yml", data=REGISTRY_CONFIG.encode())
     host.spawn("/tmp/registry", "serve", "/tmp/registry.yml", log=log)
     eventually(lambda: host.succeeds("busybox", "wget", "-qO-", f"http://{REGISTRY}/v2/"))
+
+
+def install_previous(host: DockerHost, commit: str) -> None:
+    """Make `OLD_WEAVE` run a release."""
+    script = "rm -rf /opt/previous; mkdir /opt/previous; tar -x -C /opt/previous"
+    host("sh", "-ec", script, data=released_archive(commit))
 
 
 def release(directory: Directory, name: str, script: str) -> None:
@@ -70,8 +76,7 @@ def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_do
     services = {"db": IDLE | {"volumes": ["data:/data"]}, "proxy": certificates, "api": IDLE}
     a, b = on_both(pair, "mixed", services, volumes={"data": {}})
     for directory in (a, b):
-        script = "mkdir /opt/previous; tar -x -C /opt/previous"
-        directory.host("sh", "-ec", script, data=released_archive(VERSION_0_10_0))
+        install_previous(directory.host, VERSION_0_10_0)
         directory(f"{OLD_WEAVE} compose-up $A=db,proxy $B=proxy,api")
     a("docker exec mixed-db-1 sh -c 'echo orders >/data/rows'")
     containers = [directory("docker ps -q") for directory in (a, b)]
@@ -99,3 +104,32 @@ def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_do
     assert address_of(b.host, "mixed-admin-1", "mixed_default") != address
     b("weave compose-up $A=postgres,proxy $B=proxy,admin,api")
     assert address_of(b.host, "mixed-api-1", "mixed_default") == address
+
+
+def test_a_project_of_0_11_0_keeps_running_and_repeats_without_force_under_both_versions(pair: Pair) -> None:
+    services = {"db": IDLE | {"volumes": ["data:/data", "./files:/files"]}, "web": IDLE}
+    a, b = on_both(pair, "kept", services, volumes={"data": {}})
+    for directory in (a, b):
+        install_previous(directory.host, VERSION_0_11_0)
+        directory(f"{OLD_WEAVE} compose-up $A=db $B")
+    assert "peers:" not in a("echo orders >files/rows; cat weave.yaml")
+    runs = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' $(docker ps -q)"
+    before = [directory(runs) for directory in (a, b)]
+
+    for weave in ("weave", OLD_WEAVE, "weave"):
+        for directory in (a, b):
+            assert "note:" not in directory(f"{weave} compose-up 2>&1; docker compose up -d")
+        assert "peers:" in a("cat weave.yaml") == b("cat weave.yaml")
+    assert [directory(runs) for directory in (a, b)] == before
+
+
+def test_a_second_checkout_is_refused_until_it_has_the_data(pair: Pair) -> None:
+    services = {"db": IDLE | {"volumes": ["./data:/data"]}}
+    first, second = (Directory(pair, 0, f"{parent}/cloned", services) for parent in ("first", "second"))
+    install_previous(first.host, VERSION_0_11_0)
+    first(f"{OLD_WEAVE} compose-up $A; echo orders >data/rows")
+    assert "/first/cloned/data behind" in second.refusal("weave compose-up $A")
+    first("weave compose-up; docker compose down")
+    assert "/first/cloned/data behind" in second.refusal("weave compose-up $A")
+    second("mv ../../first/cloned/data .; weave compose-up $A")
+    assert second("docker exec cloned-db-1 cat /data/rows") == "orders"
