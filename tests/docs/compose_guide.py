@@ -10,6 +10,7 @@ import json
 import shutil
 import subprocess
 import sys
+import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -40,6 +41,18 @@ REDIS_ENTRYPOINT = """[ "$1" != redis-server ] || set -- "$@" --protected-mode n
 exec "$@"
 """
 """Like the official image, it accepts connections from other containers."""
+POSTGRES = (
+    "ENV PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin PGDATA=/var/lib/postgresql/data PGHOST=/tmp",
+    "USER 65534",
+    'CMD ["sh", "-e", "/var/lib/postgresql/start"]',
+)
+POSTGRES_START = """if [ ! -e $PGDATA/PG_VERSION ]; then
+    initdb --no-sync --wal-segsize=1 -A trust -U postgres
+    echo host all all all trust >>$PGDATA/pg_hba.conf
+fi
+exec postgres -c listen_addresses='*' -c fsync=off -k /tmp
+"""
+"""Like the official image, it creates an empty database unless its volume has one."""
 INSTALL = f"""
 mkdir -p /var/lib/root /run/sshd /usr/local/lib/docker/cli-plugins
 {keeping_checkout("mount --bind /var/lib/root /root")}
@@ -52,7 +65,7 @@ echo LogLevel error >>/etc/ssh/ssh_config
 """
 SSHD_OPTIONS = ("-f", "/dev/null", "-h", "/root/.ssh/host_key", "-o", "Subsystem sftp internal-sftp")
 REMOVE_PROJECTS = f"""docker ps -aq | xargs -r docker rm -fv; docker network prune -f
-docker volume ls -q | xargs -r docker volume rm; rm -f /var/lib/weave-compose/*.yaml
+docker volume ls -q | xargs -r docker volume rm; rm -f /var/lib/weave-compose/*.*
 {remove_contents("/root")}"""
 
 
@@ -79,11 +92,14 @@ class Guide:
         for machine in (self._laptop, *self.network.hosts.values()):
             self._install(machine)
         self._publish_images()
-        server = self.network.hosts[SERVER]
-        server("weave", "launch", "--secure")
-        words = server("weave", "token").split()
+        self.network.hosts[SERVER]("weave", "launch", "--secure")
         for name in ("home1", "home2"):
-            self.network.hosts[name]("weave", "launch", "--join", words[words.index("--join") + 1])
+            self.join(name)
+
+    def join(self, name: str, *options: str) -> None:
+        """Launch a host as a new member of the server's network."""
+        words = self.network.hosts[SERVER]("weave", "token").split()
+        self.network.hosts[name]("weave", "launch", *options, "--join", words[words.index("--join") + 1])
 
     def start_over(self) -> None:
         """Remove all projects, and log in again, because a failed command ends its shell."""
@@ -116,6 +132,28 @@ class Guide:
         self.network.boot(name)
         self._install(self.network.hosts[name])
         self._log_in(self.network.hosts[name])
+
+    def reinstall(self, name: str) -> None:
+        """Start a host that was shut down with an empty disk, a new machine ID and no agent, and log in."""
+        host = self.network.hosts[name]
+        for directory in (self._directory / name / "disk").iterdir():
+            shutil.rmtree(directory)
+        host("sh", "-ec", f"echo {uuid.uuid4().hex} >/etc/machine-id")
+        self.network.plug_in(host, ADDRESSES[name])
+        host.start_docker()
+        self._install(host)
+        self._log_in(host)
+
+    def publish_postgres(self) -> None:
+        """Serve Debian's PostgreSQL in place of the official image."""
+        archive, home = self._directory / "postgres.tar", "var/lib/postgresql"
+        archive.write_bytes(applications_image("python3*", home))
+        (self._directory / home / "data").mkdir(parents=True)
+        (self._directory / home / "start").write_text(POSTGRES_START)
+        subprocess.run(("tar", "-rf", archive, "--owner=65534", "-C", self._directory, home), check=True)
+        server, published = self.network.hosts[SERVER], f"{REGISTRY}/library/postgres:15"
+        server("docker", "import", *(f"--change={line}" for line in POSTGRES), str(archive), published)
+        server("docker", "push", published)
 
     def _create_keys(self) -> None:
         keys = self._directory / "ssh"

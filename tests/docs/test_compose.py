@@ -1,6 +1,6 @@
-"""Runs the Compose guide on the tutorial's hosts, with real Docker, Compose, Redis, Traefik, a registry and SSH.
+"""Runs the Compose guide on the tutorial's hosts, with real Docker, Compose, databases, Traefik, a registry and SSH.
 
-The tests share the machines. Each begins as the guide's pages do, with a freshly spread project `shop`.
+The tests share the machines. Each begins as the guide's pages do, with a freshly spread project.
 """
 
 from __future__ import annotations
@@ -20,12 +20,15 @@ from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import FENCE
 from tests.docs.home_network import ADDRESSES, SERVER
 from tests.support import conda_forge
+from tests.support.docker_host import eventually
 from tests.support.download_cache import UnavailableError
 
 SPREADING, UPDATES, STORAGE, TOOLS = "compose.md", "compose-update.md", "compose-storage.md", "compose-tools.md"
+RECOVERY = "compose-recovery.md"
 SPREAD, RENAME = "Spread a project", "Rename a host"
+REMOVE, UNINSTALLED = "Remove a project", "Remove a placement without weavenet"
 SSH = "Reach hosts behind NAT with SSH"
-BACK_UP, RECOVER = "Back up a database", "Recover from the loss of the database's host"
+BACK_UP = "Back up a database"
 INTRODUCTION = ""
 ORDER = "docker exec shop-db-1 redis-cli get order"
 RELEASE = "docker exec shop-web-1 wget -qO- http://127.0.0.1/"
@@ -43,6 +46,19 @@ def guide(machines: Guide) -> Guide:
     machines.start_over()
     machines.follow(SPREADING, SPREAD)
     return machines
+
+
+@pytest.fixture(scope="module")
+def with_postgres(machines: Guide) -> Guide:
+    machines.publish_postgres()
+    return machines
+
+
+@pytest.fixture
+def orders(with_postgres: Guide) -> Guide:
+    with_postgres.start_over()
+    with_postgres.follow(RECOVERY, "The example project")
+    return with_postgres
 
 
 def serving(release: str) -> str:
@@ -68,7 +84,7 @@ def test_traefik_publishes_a_project_of_another_host_and_monitoring_names_a_stop
 
 
 def test_projects_with_a_fixed_subnet_or_a_cluster_are_spread_and_one_returns_to_a_host(guide: Guide) -> None:
-    guide.follow(SPREADING, without=(SPREAD, RENAME))
+    guide.follow(SPREADING, without=(SPREAD, RENAME, REMOVE, UNINSTALLED))
     assert guide.shells["home1"].run(ORDER) == "teapot"
 
 
@@ -123,16 +139,57 @@ def test_the_forms_for_other_tools_start_only_the_services_of_their_host(guide: 
     assert home2.run(CONTAINERS) == "shop-web-1 running"
 
 
-def test_a_project_recovers_from_the_loss_of_its_databases_host(guide: Guide) -> None:
-    """This comes last, because a failure may leave a host down."""
-    guide.follow(STORAGE, INTRODUCTION, BACK_UP)
-    guide.network.shut_down("home1")
-    for example in blocks(STORAGE, RECOVER):
-        if example.locations == ("home1",):
-            guide.boot("home1")
-            guide.shells["home1"].run("cd shop; settled")
-        guide.run(STORAGE, example)
-    assert guide.shells["home1"].run(f"{CONTAINERS}; docker volume ls -q") == "shop_data"
+def test_a_removed_project_leaves_only_its_volume(guide: Guide) -> None:
+    guide.follow(SPREADING, REMOVE)
+    assert guide.shells["home1"].run(f"{CONTAINERS}; ls /var/lib/weave-compose; docker volume ls -q") == "shop_data"
+    eventually(lambda: "shop" not in guide.shells[SERVER].run("weave ls --projects; weave doctor || :"))
+
+
+# The remaining tests come last, because a failure may leave a host down.
+
+
+def test_a_project_keeps_its_data_after_weavenet_is_gone(guide: Guide) -> None:
+    home1 = guide.shells["home1"]
+    output = home1.run("weave reset")
+    try:
+        assert output.index("weave compose-up --undo") < output.index("was disconnected")
+        guide.follow(SPREADING, UNINSTALLED)
+        eventually(lambda: home1.run(ORDER, is_strict=False) == "teapot")
+        assert home1.run(f"ls; {CONTAINERS}") == "compose.yaml\nshop-db-1 running"
+    finally:
+        guide.join("home1")
+
+
+def test_a_host_that_rejoins_under_a_new_peer_name_needs_no_force(guide: Guide) -> None:
+    guide.shells["home1"].run("weave reset")
+    guide.join("home1", "--name=7e:00:00:00:00:11")
+    for name in ("home1", "home2", SERVER):
+        guide.shells[name].run("settled; weave compose-up --wait")
+    assert guide.shells["home1"].run(ORDER) == "teapot"
+    guide.shells[SERVER].run("docker exec shop-web-1 ping -c 1 db")
+
+
+def test_no_client_meets_an_empty_database_after_the_loss_of_its_host(orders: Guide) -> None:
+    orders.network.shut_down("home1")
+    orders.follow(RECOVERY, "Restore the database on another host")
+    assert _counts_that_the_client_saw(orders) == {"1000"}
+    orders.boot("home1")
+    orders.shells["home1"].run("settled")
+    orders.follow(RECOVERY, "If the lost host returns")
+    assert orders.shells["home1"].run(f"{CONTAINERS}; docker volume ls -q") == "orders_data"
+
+
+def test_no_client_meets_an_empty_database_after_its_host_is_reinstalled(orders: Guide) -> None:
+    orders.network.shut_down("home1")
+    orders.reinstall("home1")
+    orders.follow(RECOVERY, "Restore the database on a reinstalled host")
+    assert _counts_that_the_client_saw(orders) == {"1000"}
+
+
+def _counts_that_the_client_saw(guide: Guide) -> set[str]:
+    """Return the server's responses, including its errors."""
+    lines = guide.shells[SERVER].run("docker logs orders-app-1").splitlines()
+    return {line for line in lines if line.isdigit() or line.startswith("ERROR")}
 
 
 def _as_systemd(guide: Guide) -> str:
