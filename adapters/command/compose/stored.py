@@ -100,7 +100,7 @@ class Contents:
 def parse_stored(fields: Fields, typed: Fields) -> Stored:
     """Parse `x-weave`, which `typed` repeats with YAML's own types. Raises: ValueError."""
     return Stored(
-        project=str(fields.get("project", "")),
+        project=str(fields.get("project") or ""),
         placement=_strings(fields.get("placement", [])),
         separate_volumes=_strings(fields.get("separate_volumes", [])),
         default_files=_boolean(fields.get("default_files")),

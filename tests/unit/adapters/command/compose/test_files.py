@@ -214,3 +214,8 @@ def test_the_warning_before_a_reset_lists_the_placed_projects(capsys: pytest.Cap
     convert()
     host_directory.warn_of_placed_projects()
     assert ": shop; in the directory of each, run 'weave compose-up --undo'" in capsys.readouterr().err
+
+
+def test_an_empty_project_name_in_weave_yaml_is_no_name() -> None:
+    Path("weave.yaml").write_text("x-weave:\n  project:\n")
+    assert files.ProjectFiles(PlainVariables()).stored.project == ""
