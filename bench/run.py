@@ -26,6 +26,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
+from bench.compose_transfer import transfer_figures
 from bench.compose_up import compose_up_figures
 from bench.control_plane import SIZES, control_plane_results, control_plane_table
 from bench.discovery import discovery_figures
@@ -101,6 +102,7 @@ def main() -> int:
     agent.update(named_networks_figures())
     agent.update(exports_figures())
     agent.update(compose_up_figures())
+    agent.update(transfer_figures())
     print("Discovery socket", flush=True)
     agent.update(discovery_figures())
     print("Multicast", flush=True)

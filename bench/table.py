@@ -9,6 +9,7 @@ import statistics
 from collections.abc import Sequence
 
 from bench.cni import cni_lines
+from bench.compose_transfer import transfer_line
 from bench.compose_up import compose_up_line
 from bench.discovery import discovery_line
 from bench.docker_dns import docker_dns_lines
@@ -74,6 +75,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         named_networks_line(agent),
         exports_line(agent),
         compose_up_line(agent),
+        transfer_line(agent),
         discovery_line(agent),
         *multicast_lines(agent),
         *policies_lines(agent),
