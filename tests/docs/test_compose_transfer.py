@@ -30,12 +30,14 @@ add chain ip home ssh {{ type nat hook prerouting priority dstnat; }}
 add rule ip home ssh ip daddr {ACME} tcp dport 22 dnat to {ADDRESSES[HOME]}
 insert rule ip home in ct status dnat accept
 """
+DIRECTORY = "/var/lib/root/shop"
+"""Where `~/shop` is stored. At boot, these hosts start Docker before they mount `/root`."""
 DATABASE = {
     "image": "postgresql",
     "user": "65534",
     "command": ["sh", "-ec", POSTGRES.replace("initdb", "initdb --data-checksums --wal-segsize=1")],
     "environment": {"PGDATA": "/tmp/data"},
-    "volumes": ["data:/tmp", "/anonymous", "./uploads:/uploads", "./settings:/settings"],
+    "volumes": ["data:/tmp", "/anonymous", f"{DIRECTORY}/uploads:/uploads", f"{DIRECTORY}/settings:/settings"],
     "stop_signal": "SIGINT",
     "restart": "always",
 }
