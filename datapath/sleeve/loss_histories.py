@@ -37,7 +37,7 @@ class LossHistories:
 
     def of(self, peer: str) -> NeighbourLoss:
         """Return the history that a new tunnel to a peer continues."""
-        loss = self._by_peer[peer] = self._by_peer.pop(peer, None) or NeighbourLoss()
+        loss = self._by_peer[peer] = self._by_peer.pop(peer, NeighbourLoss())
         return loss
 
     def trim(self, neighbours: Collection[str]) -> None:
