@@ -40,7 +40,8 @@ class MobilityChecks:
 
     There is also no deadline while the holder's agent cannot know that its latest announcement was lost: a path failed
     briefly, or another host has outdated broadcast trees, and the agent has seen no link change since. Its next
-    scheduled repetition, or expiry, corrects the entry.
+    scheduled repetition, or expiry, corrects the entry. The same holds if packet loss has dropped it, which no agent
+    can notice.
     """
 
     def __init__(self, simulation: Simulation) -> None:
@@ -84,10 +85,12 @@ class MobilityChecks:
         self._lost = lost
 
     def _was_lost_undetected(self, holder: Host, host: Host, ip: str) -> bool:
-        """Return whether the latest announcement was lost between two hosts, with no link change since."""
+        """Return whether the latest announcement was lost between two hosts, at random or with no link change since."""
         if holder is host or ip not in self._traffic.announcements:
             return False
         sent_us, trace = self._traffic.announcements[ip]
+        if trace.has_random_loss and host.index not in trace.arrivals:
+            return True
         has_left = any(source == holder.index for source, _ in trace.hops) or any(
             (drop.host, drop.why) == (holder.index, "cut") for drop in trace.drops
         )

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from sim.action import NAMES_SHOWN, Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.simulation import Simulation
-from sim.world.latency_and_loss import TAIL_MAX_US
+from sim.world.latency_and_loss import TAIL_MAX_US, TOTAL_LOSS
 
 PERCENT_MAX = 95
 CLOG_MAX_MS = 25_000
@@ -146,14 +146,14 @@ class MakeHalfOpen(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LosePackets(Action):
-    """All paths lose packets from now on. Each loss costs a retransmission."""
+    """All paths lose packets from now on. Containers lose frames, TCP retransmits, and 100% closes the paths."""
 
     percent: int
     """Probability of a loss; 0 ends the fault."""
     phrases = ("packets are lost", "packet loss changes {} times")
 
     def apply(self, simulation: Simulation) -> bool:
-        simulation.world.network.lose(_percent(self.percent))
+        simulation.world.network.lose(_loss_percent(self.percent))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -208,7 +208,7 @@ class ImpairLink(LinkAction):
         simulation.world.network.change(
             self.source,
             self.target,
-            loss_percent=_percent(self.loss_percent),
+            loss_percent=_loss_percent(self.loss_percent),
             repeat_percent=_percent(self.repeat_percent),
             shuffle_percent=_percent(self.shuffle_percent),
         )
@@ -412,6 +412,10 @@ def end_faults(simulation: Simulation) -> None:
     """End all faults of links, firewalls and NATs."""
     simulation.world.network.heal()
     simulation.world.network.end_link_faults()
+
+
+def _loss_percent(value: int) -> int:
+    return max(0, min(value, TOTAL_LOSS))
 
 
 def _percent(value: int) -> int:

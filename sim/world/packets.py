@@ -144,7 +144,8 @@ class Drop:
 
     host: int
     why: str
-    """A reason from `enum drop`, or `cut` (no path or tunnel), `no_port`, `down`, `gone`, `unplugged` or `storm`."""
+    """A reason from `enum drop`, or `cut` (no path or tunnel, or packet loss), `no_port`, `down`, `gone`, `unplugged`
+    or `storm`."""
     about: str
     """Details, such as the address, short id or endpoint."""
 
@@ -164,6 +165,8 @@ class PacketTrace:
     """The learned entries, in order: host, MAC address and location."""
     holders: dict[tuple[int, str], int | None] = field(default_factory=dict)
     """Updates to `Tables.holders`, by host and IPv4 address. None deletes the entry."""
+    has_random_loss: bool = False
+    """Whether a lossy path has dropped a copy."""
 
 
 def nowhere(_host: int, _number: int) -> None:

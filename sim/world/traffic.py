@@ -1,15 +1,18 @@
 """Sends frames between simulated hosts, and models the neighbour (ARP and NDP) caches of containers.
 
 `Traffic` traces a frame through the forwarding tables of the simulated kernels, which learn the sender's location from
-it as the real eBPF programs do. A frame takes no time and is never lost at random: it shows where traffic would go at
-this moment. `NeighbourCaches` models when a container keeps using an outdated MAC address, and when it resolves the IP
-address again.
+it as the real eBPF programs do. A frame takes no time. The frames of containers (`send`, `ping`) suffer the packet loss
+of each hop. A `probe` or `trace` does not, because it shows where the forwarding tables send traffic at this moment.
+
+`NeighbourCaches` models when a container keeps using an outdated MAC address, and when it resolves the IP address
+again.
 """
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from zlib import crc32
 
 from core.kernel.plan import EXPOSED
@@ -18,7 +21,7 @@ from core.types import Address, cidr_of
 from sim.world.host import Host
 from sim.world.kernel import FakeKernel
 from sim.world.packet_filter import Packet
-from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
+from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, Wires, send
 from sim.world.tcp_connections import Network
 from sim.world.tunnels import Tunnels
 
@@ -26,15 +29,24 @@ STRANGER = "02:5a:00:00:00:01"
 """The MAC address of all foreign machines."""
 PROBE_US = 10_000
 """How long an agent waits for replies to an address probe."""
+PING_COUNT = 20
+"""The requests that `ping` sends. With 20% loss on two hops, all go unanswered once in 38,000 times."""
 
 
 class Traffic:
     """Sends frames through a world."""
 
     def __init__(
-        self, hosts: tuple[Host, ...], network: Network, tunnels: Tunnels, clock: Callable[[], int] = lambda: 0
+        self,
+        seed: str,
+        hosts: tuple[Host, ...],
+        network: Network,
+        tunnels: Tunnels,
+        clock: Callable[[], int] = lambda: 0,
     ) -> None:
         self._hosts = hosts
+        self._seed = seed
+        self._entropy = random.Random(f"{seed}/frames")
         self.neighbours = NeighbourCaches(hosts, self.send, clock)
         self.talked: dict[int, OrderedSet[int]] = {}
         """Per host, the short ids to which it has sent frames since its agent last polled."""
@@ -67,7 +79,7 @@ class Traffic:
     def answers(self, host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
         """Probe for addresses, and return each one that a reachable container has, with its MAC address."""
         replies = []
-        for index, endpoint in self.broadcast(host, None).copies:
+        for index, endpoint in self._forward(host, 0, Frame(host.config.peer, EVERYBODY, None, None)).copies:
             plug = self._hosts[index].kernel.tables().plug_of(endpoint)
             carried = [cidr_of(text).address for text in self._hosts[index].kernel.addresses_of(endpoint)]
             replies += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
@@ -81,7 +93,24 @@ class Traffic:
         if arp is None and entry is not None and entry.peer in host.kernel.tables().hops:
             self.talked.setdefault(host.index, OrderedSet()).add(entry.peer)
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
-        return self._forward(host, ifindex, Frame(source, target, arp, packet))
+        return self._forward(host, ifindex, Frame(source, target, arp, packet), self._entropy)
+
+    def ping(
+        self, source: tuple[Host, Plug], target: tuple[Host, Plug], mac: str, packet: Packet | None = None
+    ) -> bool:
+        """Send up to `PING_COUNT` requests to a MAC address, and return whether a reply of the target returns."""
+        (host, plug), (other, other_plug) = source, target
+        # A generator of its own keeps an expectation from changing which other frames are lost.
+        entropy = random.Random(f"{self._seed}/ping/{self._clock()}/{plug.mac}/{other_plug.mac}/{mac}")
+        for _ in range(PING_COUNT):
+            trace = self._forward(host, plug.ifindex, Frame(plug.mac, mac, None, packet), entropy)
+            if (other.index, other_plug.endpoint) in trace.copies:
+                trace = self._forward(other, other_plug.ifindex, Frame(other_plug.mac, plug.mac, None, None), entropy)
+                if (host.index, plug.endpoint) in trace.copies:
+                    return True
+            if not trace.has_random_loss:
+                break
+        return False
 
     def probe(self, host: Host, plug: Plug, target: str, packet: Packet | None = None) -> PacketTrace:
         """Send a frame that does not count as traffic, so that a large network opens no direct path for it."""
@@ -93,18 +122,50 @@ class Traffic:
         frame = Frame(plug.mac, target, None, None)
         return send(tables, host.index, plug.ifindex, frame, self._wires, self._tunnels.sleeve)
 
-    def _forward(self, host: Host, ifindex: int, frame: Frame) -> PacketTrace:
+    def _forward(self, host: Host, ifindex: int, frame: Frame, entropy: random.Random | None = None) -> PacketTrace:
+        """Forward a frame. With `entropy`, each hop may lose it."""
+        hops = _LossyHops(self._network, self._tunnels, self._wires, entropy)
         tables = [other.kernel.tables() for other in self._hosts]
-        trace = send(tables, host.index, ifindex, frame, self._wires, self._tunnels.sleeve)
+        trace = send(tables, host.index, ifindex, frame, hops.vxlan, hops.sleeve)
         for other in self._hosts:
             other.kernel.learn(other.index, trace)
-        return trace
+        return replace(trace, has_random_loss=True) if hops.has_lost else trace
 
     def _wires(self, source: int, address: str) -> tuple[int, str] | None:
         target = self._network.addresses.host_at(address)
         if target is None or not self._tunnels.carries_vxlan(source, target):
             return None
         return target, self._network.address_seen(source, target)
+
+
+@dataclass(slots=True)
+class _LossyHops:
+    """Applies packet loss to the hops of one frame."""
+
+    network: Network
+    tunnels: Tunnels
+    wires: Wires
+    entropy: random.Random | None
+    """None for no loss."""
+    has_lost: bool = False
+
+    def vxlan(self, source: int, address: str) -> tuple[int, str] | None:
+        end = self.wires(source, address)
+        if end is not None and self._draw_loss(source, end[0]):
+            self.has_lost = True
+            return None
+        return end
+
+    def sleeve(self, source: int, number: int) -> tuple[int, int] | None:
+        end = self.tunnels.sleeve(source, number)
+        # A stream retransmits what is lost.
+        if end is not None and self._draw_loss(source, end[0]) and not self.tunnels.uses_stream(source, end[0]):
+            self.has_lost = True
+            return None
+        return end
+
+    def _draw_loss(self, source: int, target: int) -> bool:
+        return self.entropy is not None and self.entropy.random() * 100 < self.network.loss_percent(source, target)
 
 
 def answers_to(host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:

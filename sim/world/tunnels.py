@@ -5,8 +5,11 @@ sends no probes. Instead, it checks whether the simulated network currently pass
 and reports a change to the agent after the time that real probes would take (`UP_US`, `DOWN_US`). A path that does not
 change causes no events.
 
-Not modelled: packet loss, which probes tolerate, the probe format, and the sleeve's path MTU discovery. Every path
-counts as carrying large frames; on one without them, real probes detect an MTU black hole only after up to a minute.
+Total packet loss closes a path, and partial loss leaves its transports up. Real probes agree up to 30%; above that,
+real transports begin to flap. `test_tunnels_contract.py` compares this model with the real failure detector.
+
+Not modelled: the probe format, and the sleeve's path MTU discovery. Every path counts as carrying large frames; on one
+without them, real probes detect an MTU black hole only after up to a minute.
 """
 
 from __future__ import annotations
@@ -116,6 +119,13 @@ class Tunnels:
             ):
                 return target, far.number
         return None
+
+    def uses_stream(self, source: int, target: int) -> bool:
+        """Return whether the sleeve process can send frames to another host only over TCP."""
+        far_ends = map(self._far_end, self._hosts[source].kernel.tunnels())
+        return not any(
+            host == target and far is not None and self._carries_sleeve(source, target, far) for host, far in far_ends
+        )
 
     # Events.
 

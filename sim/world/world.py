@@ -128,7 +128,7 @@ class World:
         self.hosts = tuple(_host(seed, index, config) for index, config in enumerate(configs))
         self.network = Network(seed, schedule=self.schedule, clock=lambda: self.now_us, machines=self)
         self.tunnels = Tunnels(seed, self.hosts, self.network, schedule=self.schedule, deliver=self.apply)
-        self.traffic = Traffic(self.hosts, self.network, self.tunnels, lambda: self.now_us)
+        self.traffic = Traffic(seed, self.hosts, self.network, self.tunnels, lambda: self.now_us)
         self._dials = TcpHandshakes(self.network, self.hosts, schedule=self.schedule, apply=self.apply)
         self._health_checks = EndpointChecks(self.schedule, self.apply)
         self.watcher: Watcher | None = None

@@ -195,11 +195,11 @@ def test_invalid_or_inapplicable_link_fault_is_skipped(action: Action) -> None:
     assert network.perform(action) == [False]
 
 
-def test_fault_probabilities_stay_below_100_percent_and_link_stalls_are_capped() -> None:
+def test_probabilities_other_than_loss_stay_below_100_percent_and_link_stalls_are_capped() -> None:
     network = SimulatedNetwork()
     network.perform(ImpairLink(A, B, 100, 100, 100), Corrupt(A, B, 1_000), Delay(A, B, 10, 10, 100))
     path = network.world.network._link(A, B).path
-    probabilities = (path.loss_percent, path.repeat_percent, path.corrupt_percent, path.tail_percent)
+    probabilities = (path.repeat_percent, path.corrupt_percent, path.tail_percent)
     assert max(probabilities) < 100
     network.perform(StallLink(A, B, 10**9))
     assert network.world.network._link(A, B).clogged_until_us == network.world.now_us + CLOG_MAX_MS * 1_000

@@ -12,13 +12,19 @@ from statistics import median
 
 import pytest
 
+from core.events import PathDown
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
+from sim.actions import ImpairLink
 from sim.world.tunnels import DOWN_US, IDLE_DOWN_US, LATE_US, UP_US
 from tests.unit.datapath.sleeve.neighbour_pair import Passes, World
+from tests.unit.sim.watched import A, B, SimulatedNetwork
 
 SEEDS = range(6)
 STEP_MS = 25
 LIMIT_MS = 30_000
+LOSS_MS = 15_000
+TOLERANCE_MS = 600
+"""About two probe intervals: the simulator draws its delays, and real ones depend on when the last probe arrived."""
 CASES = [(FASTDP, 0), (FASTDP, 10), (FASTDP, 30), (SLEEVE, 0), (SLEEVE, 10), (SLEEVE, 30), (STREAM, 0)]
 """A transport and its loss in per cent. TCP hides loss from the probes of a stream."""
 
@@ -88,3 +94,43 @@ def test_transport_comes_up_in_the_simulated_time(transport: str, loss_percent: 
     assert max(delays.recovery) <= highest_us + (0 if transport == STREAM else LATE_US[1])
     if transport != STREAM and not loss_percent:
         assert lowest_us <= median(delays.recovery) <= highest_us
+
+
+@pytest.mark.parametrize("transport", [FASTDP, SLEEVE])
+@pytest.mark.parametrize("loss_percents", [(30, 30), (100, 0), (100, 100)], ids=str)
+def test_simulated_agents_see_loss_as_real_ones_do(transport: str, loss_percents: tuple[int, int]) -> None:
+    simulated_ms = simulated_failovers_ms(transport, loss_percents)
+    assert len(simulated_ms) == (2 if 100 in loss_percents else 0)
+    assert simulated_ms == pytest.approx(real_failovers_ms(transport, loss_percents), abs=TOLERANCE_MS)
+
+
+def real_failovers_ms(transport: str, loss_percents: tuple[int, int]) -> dict[int, int]:
+    """Return how long after the start of the loss each end reports a transport as down, if it does."""
+    world, entropy = World(), random.Random(1)
+
+    def passes(sender: int, by: str, _size: int) -> bool:
+        return by == transport and entropy.randrange(100) >= loss_percents[sender]
+
+    world.run(10_000, lambda _, by, __: by == transport)
+    failovers_ms: dict[int, int] = {}
+    for elapsed_ms in range(STEP_MS, LOSS_MS, STEP_MS):
+        world.run(STEP_MS, passes)
+        for end in (A, B):
+            if world.why(end, transport):
+                failovers_ms.setdefault(end, elapsed_ms)
+    return failovers_ms
+
+
+def simulated_failovers_ms(transport: str, loss_percents: tuple[int, int]) -> dict[int, int]:
+    """Return the same for two simulated hosts."""
+    network = SimulatedNetwork(kernels=True)
+    network.wait(10_000)
+    network.clear_history()
+    begin_ms = network.now_ms
+    network.perform(ImpairLink(A, B, loss_percents[A], 0, 0), ImpairLink(B, A, loss_percents[B], 0, 0))
+    network.wait(LOSS_MS)
+    return {
+        host: at_ms - begin_ms
+        for at_ms, host, event, _ in network.history
+        if isinstance(event, PathDown) and event.transport == transport
+    }
