@@ -9,6 +9,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Mapping
 
+from core.facts.index import FactIndex
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord
 from core.types import PeerName, host_port_of
 
 
@@ -21,7 +24,9 @@ def as_targets(arguments: Iterable[str], named: Iterable[str], default_port: int
     return tuple(dict.fromkeys(target for match in matches for target in match))
 
 
-def unmatched_notes(forgotten: Mapping[str, PeerName | None], named: Mapping[str, PeerName | None]) -> str:
+def unmatched_notes(
+    forgotten: Mapping[str, PeerName | None], named: Mapping[str, PeerName | None], facts: FactIndex
+) -> str:
     """Return a line for each argument that has no effect.
 
     Both mappings have the peer at each address, if it is known; `named` are the targets before the command.
@@ -30,16 +35,23 @@ def unmatched_notes(forgotten: Mapping[str, PeerName | None], named: Mapping[str
     for target, peer in named.items():
         if target not in forgotten:
             remaining.setdefault(peer, []).append(target)
+    by_name = {name: peer for peer in named.values() if peer for name in _names_of(peer, facts)}
     notes = []
-    for argument, peer in forgotten.items():
+    for argument, peer_at_address in forgotten.items():
         if argument in named:
             continue
+        peer = peer_at_address or by_name.get(argument)
         if peer is None:
             notes.append(f"{argument}: no such peer; 'weave status targets' lists the targets\n")
         elif peer in remaining:
             targets = shlex.join(remaining[peer])
             notes.append(f"{argument} remains a target as {targets}; to remove it, run: weave forget {targets}\n")
     return "".join(notes)
+
+
+def _names_of(peer: PeerName, facts: FactIndex) -> tuple[str, ...]:
+    record = facts.get(peer, peer_key(), PeerRecord)
+    return (peer,) if record is None else (peer, record.nickname)
 
 
 def _address(target: str, default_port: int) -> tuple[str, int]:

@@ -61,7 +61,7 @@ class OperatorTargets:
         """
         context, were_named = self._context, self.named
         peers = self._peers_at(targets, known)
-        notes = unmatched_notes(peers, self._peers_at(were_named, known))
+        notes = unmatched_notes(peers, self._peers_at(were_named, known), context.facts)
         self.named = {target: peer for target, peer in were_named.items() if target not in peers}
         self.version += 1
         self._save(self._saved_peers())
