@@ -32,6 +32,7 @@ from core.types import HostPort, PeerName
 
 INPUTS = (UnderlayRecord, PeerRecord, ForgottenRecord, HomeRecord, RetiredRecord, TargetRecord)
 """The facts of other hosts that the rules read. Links change far more often, so they are read at `select`."""
+OWN_INPUTS = (LinkRecord, LastAddresses, SubnetPeerRecord)
 
 
 class DialPlanner:
@@ -44,6 +45,9 @@ class DialPlanner:
         self._addresses = RememberedAddresses(context, sessions.own_links)
         self._remembered = Remembered()
         self._reported: dict[str, PeerName] = {}
+        self._revision = 0
+        self._versions: tuple[int, ...] = ()
+        self._is_catching_up = True
         self._state: tuple[object, ...] = ()
         self.selected: Mapping[PeerName, None] | None = None
         self.served: frozenset[PeerName] = frozenset()
@@ -62,13 +66,11 @@ class DialPlanner:
     def refresh(self) -> bool:
         """Plan again if an input has changed, and return whether one has."""
         context, facts, sessions = self._context, self._context.facts, self._sessions
-        is_catching_up = not context.store.seq(facts.me) or bool(previous_incarnations(context))
+        if facts.revision != self._revision or self._is_catching_up:
+            self._read_versions()
         state = (
-            facts.version(*INPUTS),
-            facts.version_of_ours(LinkRecord),
-            facts.version_of_ours(LastAddresses),
-            facts.version_of_ours(SubnetPeerRecord),
-            (context.excluded, context.nodes, context.network.reached, is_catching_up),
+            self._versions,
+            (context.excluded, context.nodes, context.network.reached, self._is_catching_up),
             (sessions.own_links.private_version, sessions.terminations, len(sessions.links)),
             (self._targets.version, self.selected, self.served, self._reported),
         )
@@ -96,7 +98,7 @@ class DialPlanner:
             revoked=context.excluded,
             removed=tuple(removed_peers(context)),
             nodes=frozenset(context.nodes),
-            is_catching_up=is_catching_up,
+            is_catching_up=self._is_catching_up,
         )
         self.plan = plan_dials(situation)
         return True
@@ -117,6 +119,13 @@ class DialPlanner:
             for host in (target.host,) if record is None else (record.nickname, target.host):
                 peers[HostPort(host, target.port)] = peer
         return peers
+
+    def _read_versions(self) -> None:
+        """Read what changes only with the facts, which an idle host need not do at every event."""
+        context, facts = self._context, self._context.facts
+        self._revision = facts.revision
+        self._versions = (*facts.version(*INPUTS), *map(facts.version_of_ours, OWN_INPUTS))
+        self._is_catching_up = not context.store.seq(facts.me) or bool(previous_incarnations(context))
 
     def _release_separated(self) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""
