@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import errno
 import os
+import shutil
 import sqlite3
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
 from pathlib import Path
@@ -40,8 +41,8 @@ PAGE_SIZE = 2048
 """For new files. A commit changes a few hundred bytes, but writes several whole pages, which wears out SD cards. With
 smaller pages, many facts would need an overflow page."""
 WAL_KEPT_SIZE = 4 * 1024 * 1024
-"""The size to which the write-ahead log is truncated after a burst. SQLite's automatic checkpoints start at 1,000
-pages, which is no more than this."""
+"""The size to which the write-ahead log is preallocated, and truncated after a burst. SQLite's automatic checkpoints
+start at 1,000 pages, which is no more than this."""
 SET_ASIDE_MAX = 16
 """The number of corrupt files that are kept for analysis. Beyond that, the newest replaces the last one."""
 
@@ -406,7 +407,9 @@ def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tup
         ignore_strict(path, APPLICATION_ID)
         file = JournalFile(path)
         _check_schema(path, file._database)
-        return file.recover(peer, new_incarnation, notes)
+        opened = file.recover(peer, new_incarnation, notes)
+        _preallocate_log(path)
+        return opened
     except (sqlite3.Error, UnicodeError) as error:
         if file is not None:
             file.close()
@@ -418,6 +421,18 @@ def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tup
         if file is not None:
             file.close()
         raise
+
+
+def _preallocate_log(path: Path) -> None:
+    """Reserve space for the write-ahead log, so that a host whose disk fills up can still withdraw its lost links.
+
+    SQLite ignores the zeros after the last frame, and holds no lock on this file that closing it could release.
+    """
+    # The journal works without the reserve, and its commits report any fault of the disk.
+    with suppress(OSError), path.with_name(f"{path.name}-wal").open("r+b") as log:
+        # The rest of the start needs space too.
+        if shutil.disk_usage(path).free >= 2 * WAL_KEPT_SIZE:
+            os.posix_fallocate(log.fileno(), 0, WAL_KEPT_SIZE)
 
 
 def _check_schema(path: Path, database: sqlite3.Connection) -> None:

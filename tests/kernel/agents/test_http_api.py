@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import errno
 import os
+import sqlite3
 import subprocess
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import chain
 from pathlib import Path
 
@@ -89,13 +91,18 @@ def test_network_on_the_sleeve_is_healthy_at_every_level(world: World) -> None:
 
 
 def test_full_disk_fails_only_its_host(world: World, disk: Path) -> None:
+    # Commits would otherwise succeed until they have filled the preallocated log.
+    with closing(sqlite3.connect(next(disk.rglob("journal.db")))) as journal:
+        eventually_equal(lambda: journal.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone(), (0, 0, 0))
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
         (disk / "logs").write_bytes(bytes(16 << 20))
     assert world.try_to("B", "weave", "attach", world.path("B.new")).returncode == 1
     eventually_equal(lambda: failures(world, "B"), ["attach"])
     assert "journal-unwritable" in check_all_routes(world, "B", DOWN)
     assert failures(world, "A") == []
+    assert "peer-journal-unwritable" in check_all_routes(world, "A", WARNED)
     (disk / "logs").unlink()
+    eventually_equal(lambda: codes(world, "A"), HEALTHY, timeout_s=SLOW_TIMEOUT_S)
     wait_until_healthy(world)
 
 

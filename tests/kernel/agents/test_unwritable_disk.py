@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.agent.storage.journal_file import PAGE_SIZE
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -57,6 +58,10 @@ def kill_agent(disk: Path) -> None:
 
 
 def fill(disk: Path) -> None:
+    """Fill the disk, and take away the space that a killed agent had preallocated for its log."""
+    for log in disk.rglob("journal.db-wal"):
+        # The last page may itself end with zeros.
+        os.truncate(log, len(log.read_bytes().rstrip(b"\0")) + PAGE_SIZE)
     with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
         (disk / "logs").write_bytes(bytes(16 << 20))
 

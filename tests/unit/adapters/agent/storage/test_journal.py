@@ -305,8 +305,9 @@ def test_commit_with_a_sequence_gap_fails_atomically_without_affecting_its_batch
 def test_write_error_is_reported_and_the_next_commit_succeeds(path: Path) -> None:
     harness = JournalHarness(path)
     harness.commit(harness.write_fact("a"))
+    used_size = len(path.with_name("journal.db-wal").read_bytes().rstrip(b"\0"))
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (path.with_name("journal.db-wal").stat().st_size, hard))
+    resource.setrlimit(resource.RLIMIT_FSIZE, (used_size, hard))
     try:
         large = harness.write_fact("b", bytes(16_000))
         error = harness.commit(large)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import random
 import sqlite3
 from pathlib import Path
 
 import pytest
 
-from adapters.agent.storage.journal_file import JournalError
+from adapters.agent.storage.journal_file import WAL_KEPT_SIZE, JournalError
 from core.types import Instant, PeerName
 from crdt.fact import Origin
 from crdt.store import Store
@@ -221,4 +223,22 @@ def test_only_intact_streams_are_recovered_after_random_corruption(path: Path, s
     if harness.me == Origin(ME, WALL_CLOCK_S) and not harness.journal.recovered_notes:
         assert harness.store == store
     assert harness.commit(harness.write_fact("after")) is None
+    harness.close()
+
+
+def test_log_is_preallocated(path: Path) -> None:
+    harness = JournalHarness(path)
+    harness.submit(harness.write_fact("key", b"value"))
+    assert path.with_name("journal.db-wal").stat().st_size == WAL_KEPT_SIZE
+    harness.close()
+
+
+def test_journal_works_if_its_log_cannot_be_preallocated(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: int) -> None:
+        raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    monkeypatch.setattr(os, "posix_fallocate", refuse)
+    store = populate(path)
+    harness = JournalHarness(path)
+    assert harness.store == store
     harness.close()
