@@ -89,17 +89,12 @@ def _gets_reply(
     simulation: Simulation, source: tuple[Host, Plug], target: tuple[Host, Plug], service: tuple[int, int]
 ) -> bool:
     """Return whether the ARP request and the first packet for a protocol and port arrive, and a reply returns."""
-    (host, plug), (other, other_plug), probe = source, target, simulation.world.traffic.probe
+    ping, (_, target_plug) = simulation.world.traffic.ping, target
     ours, theirs = ([cidr_of(text) for text in end.kernel.addresses_of(at.endpoint)] for end, at in (source, target))
     packets = [
         Packet(near.address, far.address, *service) for near in ours for far in theirs if far.address in near.subnet
     ]
-    there, here = (other.index, other_plug.endpoint), (host.index, plug.endpoint)
-    return (
-        there in probe(host, plug, EVERYBODY).copies
-        and here in probe(other, other_plug, plug.mac).copies
-        and any(there in probe(host, plug, other_plug.mac, packet).copies for packet in packets)
-    )
+    return ping(source, target, EVERYBODY) and any(ping(source, target, target_plug.mac, packet) for packet in packets)
 
 
 def _alarms(status: Status) -> Iterable[str]:
