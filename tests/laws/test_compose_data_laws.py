@@ -176,7 +176,10 @@ class ThreeHosts(RuleBasedStateMachine):
             self.removed.add(lost)
             old.by_service.clear()
         self.copy_the_directory(copied_from, at)
+        # The usual next commands, with and without a copied placement.
         self.repeat(at)
+        if lost in self.in_use:
+            self.place(at, db_on=at, web_on="b", force=False)
 
     @rule(at=any_host)
     def rejoin_under_a_new_peer_name(self, at: str) -> None:
@@ -372,5 +375,4 @@ def test_a_renamed_service_is_known_by_its_container_on_a_replaced_machine() -> 
     hosts.install(first="a", has_variable=False)
     hosts.rename(then_up_on="")
     hosts.replace_the_machine("a", is_removed=False, copied_from="b")
-    hosts.place("a", db_on="a", web_on="b", force=False)
     assert hosts.hosts["a"].by_service == {}
