@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import tarfile
+from collections.abc import Iterator
 from typing import IO
 
 from adapters.shared.docker.storage import PLACEHOLDERS
@@ -18,8 +19,9 @@ ATTRIBUTE = "SCHILY.xattr."
 
 
 def archive_digest(stream: IO[bytes]) -> str:
-    """Read an archive of one directory, sorted by name, to its end. Raises: TarError."""
-    digest = hashlib.sha256()
+    """Read an archive of one directory, sorted by name and without sparse entries, to its end. Raises: TarError."""
+    # The service is down meanwhile. SHA-256 takes twice as long on a CPU without instructions for it.
+    digest = hashlib.blake2b()
     with tarfile.open(fileobj=stream, mode="r|", bufsize=READ_SIZE, encoding="utf-8") as archive:
         while entry := archive.next():
             # It would otherwise keep the header of every file.
@@ -27,14 +29,19 @@ def archive_digest(stream: IO[bytes]) -> str:
             if entry.name.partition("/")[2] in PLACEHOLDERS:
                 continue
             digest.update(_metadata(entry))
-            if entry.isreg() and (contents := archive.extractfile(entry)):
-                while chunk := contents.read(READ_SIZE):
-                    digest.update(chunk)
+            for chunk in _contents(archive, entry):
+                digest.update(chunk)
     # `tarfile` takes a header that it cannot parse for the end of the archive.
     while padding := stream.read(READ_SIZE):
         if any(padding):
             raise tarfile.ReadError("invalid header")
     return digest.hexdigest()
+
+
+def _contents(archive: tarfile.TarFile, entry: tarfile.TarInfo) -> Iterator[bytes]:
+    """Read the data after a header. `extractfile` would copy it several times, and `next` notices a short read."""
+    for offset in range(0, entry.size if entry.isreg() else 0, READ_SIZE):
+        yield archive.fileobj.read(min(READ_SIZE, entry.size - offset))
 
 
 def _metadata(entry: tarfile.TarInfo) -> bytes:

@@ -36,3 +36,10 @@ def test_times_security_labels_and_placeholders_do_not() -> None:
 def test_a_damaged_header_does_not_hide_the_files_after_it() -> None:
     with pytest.raises(tarfile.TarError):
         digest(entry(), b"?" * 512, entry() * 100)
+
+
+def test_the_last_byte_of_a_large_file_counts_and_must_not_be_missing() -> None:
+    large = bytes((1 << 17) + 511)
+    assert digest(entry(large + b"a"), entry()) != digest(entry(large + b"b"), entry())
+    with pytest.raises(tarfile.TarError):
+        archive_digest(io.BytesIO(entry(large + b"a")[:-1]))
