@@ -62,11 +62,13 @@ class Arrival:
     """The target's part of a move."""
 
     services: Sequence[str]
+    exclusion: Contents
+    """The new files, but with the services still on the source."""
     has_switched: bool = False
     slots: Sequence[Slot] = ()
     """In the order of the offer."""
-    exclusion: Contents | None = None
-    """The files that keep the services from starting here; None if the present ones do."""
+    is_excluded: bool = False
+    """The present files already keep the services from starting here."""
     warnings: Sequence[str] = ()
 
     @property
@@ -81,9 +83,10 @@ def plan_arrival(side: Side, reader: Reader, offer: Offer, *, sets_aside: bool) 
     if misplaced := listed(name for name in services if side.plan.contents.applied.placement.get(name) != [me]):
         raise Failure(f"these Compose files do not place {misplaced} on {me}: give both hosts the same files")
     refuse(doubts(side, services))
+    exclusion = _exclusion(side, services)
     placed_here = [name for name in services if applied and name in applied.here]
     if offer.is_released and len(placed_here) == len(services):
-        return Arrival(services, has_switched=True)
+        return Arrival(services, exclusion, has_switched=True)
     created_here = (side.project.service_of(it) for it in side.containers_of(*services) if not is_placeholder(it))
     if present := listed((*placed_here, *created_here)):
         raise Failure(
@@ -96,7 +99,8 @@ def plan_arrival(side: Side, reader: Reader, offer: Offer, *, sets_aside: bool) 
     written = [slot for slot in slots if slot.action is not Action.KEEP]
     refuse(reason for slot in written for reason in _obstacles(side, slot, sets_aside=sets_aside))
     refuse(_lack_of_space(written))
-    return Arrival(services, slots=slots, exclusion=_exclusion(side, services), warnings=list(differences(side, offer)))
+    is_excluded = bool(applied and side.situation.stored.placement and set(services) <= set(applied.placement))
+    return Arrival(services, exclusion, slots=slots, is_excluded=is_excluded, warnings=list(differences(side, offer)))
 
 
 def _slot(side: Side, reader: Reader, offered: OfferedStorage) -> Slot:
@@ -172,11 +176,8 @@ def _lack_of_space(slots: Sequence[Slot]) -> Iterator[str]:
             yield f"not enough space for the {names}: {megabytes(needed)} are needed, and {megabytes(free)} are free"
 
 
-def _exclusion(side: Side, services: Sequence[str]) -> Contents | None:
-    """Return the new files, but with the services still on the source."""
-    before, contents, source = side.situation.applied, side.plan.contents, side.other.name
-    if before and side.situation.stored.placement and all(name in before.placement for name in services):
-        return None
+def _exclusion(side: Side, services: Sequence[str]) -> Contents:
+    contents, source = side.plan.contents, side.other.name
     placement = {**contents.applied.placement, **{name: [source] for name in services}}
     records = {
         name: replace(record, hosts=[source], overruled=()) if name in services else record

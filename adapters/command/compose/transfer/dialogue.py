@@ -151,7 +151,7 @@ def target_state(side: Side, arrival: Arrival, aside_suffix: str) -> State:
         return State(_phase((*checks, write_files, *finish)))
 
     undo: tuple[TransferStep, ...] = (steps.LiftExclusion(),)
-    exclude = steps.ExcludeServices(arrival.services, arrival.exclusion)
+    exclude = steps.ExcludeServices(arrival.services, None if arrival.is_excluded else arrival.exclusion)
     pending = _phase(checks, undo=()) + _phase((exclude, *_leftovers(side, arrival)), undo=undo)
     wanted = [arrival.slots[index] for index in arrival.wanted]
     receive: list[TransferStep] = []
@@ -203,6 +203,9 @@ def _set_aside(slot: Slot, suffix: str, undo: Sequence[TransferStep]) -> tuple[T
 
 
 def _placeholders(arrival: Arrival) -> Iterator[TransferStep]:
+    if any(slot.storage.kind is Kind.ANONYMOUS for slot in arrival.slots):
+        # Until the switch, `docker compose up` would remove a placeholder, and so detach such a volume.
+        yield WriteFiles(arrival.exclusion, is_unfinished=True)
     for service in arrival.services:
         volumes = [
             replace(slot.storage, target=path)
