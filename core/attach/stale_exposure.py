@@ -10,9 +10,9 @@ from __future__ import annotations
 from core.component import Component
 from core.context import Context
 from core.events import ContainerGone, KernelDumped
-from core.facts.keys import attachment_key
+from core.facts.keys import attachment_key, retired_key
 from core.facts.removed_peers import removed_peers
-from core.facts.types import AttachmentRecord
+from core.facts.types import AttachmentRecord, RetiredRecord
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.plan import EXPOSED
 from core.kernel.scope import EVERYTHING
@@ -29,15 +29,18 @@ class StaleExposure(Component):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._was_removed: bool | None = None
+        self._earlier_removals = self._removals()
         self._is_exposed: bool | None = None if context.config.datapath else True
 
     def facts_changed(self) -> None:
         """Record whether this host was removed, once it is in sync.
 
-        After its next write it no longer counts as removed.
+        After its next write it no longer counts as removed. Neither does it if its last writes never reached the
+        remover, but that removal is then missing from its journal.
         """
         if self._was_removed is None and self._context.in_sync:
-            self._was_removed = self._context.me in removed_peers(self._context)
+            has_new_removal = any(record not in self._earlier_removals for record in self._removals())
+            self._was_removed = has_new_removal or self._context.me in removed_peers(self._context)
             self._decide()
 
     def kernel_dumped(self, event: KernelDumped) -> None:
@@ -45,6 +48,12 @@ class StaleExposure(Component):
         if self._is_exposed is None and (event.of or EVERYTHING).is_everything:
             self._is_exposed = any(isinstance(item, BridgeAddress) for item in event.objects)
             self._decide()
+
+    def _removals(self) -> list[RetiredRecord]:
+        """Return the known removals of this host's present incarnation."""
+        facts, own_key = self._context.facts, retired_key(self._context.me)
+        records = (record for _, key, record in facts.all(RetiredRecord) if key == own_key)
+        return [record for record in records if record.incarnation == facts.me.incarnation]
 
     def _decide(self) -> None:
         if not self._was_removed or self._is_exposed is not False:
