@@ -18,8 +18,10 @@ from tests.unit.adapters.command.served_network import Weave
 TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8")
 CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
 """Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
-ADDED = re.compile(r"^ +Service: warnings\n( +Warning: .*\n)+\n", re.M)
-"""A block of `weave status` that this network did not have then."""
+ADDED = re.compile(r"^ +Service: warnings\n( +Warning: .*\n)+\n|^ +this host does not dial it, .*\n", re.M)
+"""A block of `weave status`, and a step of `weave why`, that this network did not have then."""
+DIGEST = re.compile(r'("Digest": ?")[0-9a-f]{32}')
+"""The hash of all stored facts, which changes whenever a record gains a field."""
 RECORDED = {
     command: (int(status), out)
     for command, out, status in re.findall(r"^\$ weave ([^\n]*)\n(.*?)\[exit status (\d)\]$", TRANSCRIPT, re.M | re.S)
@@ -43,6 +45,7 @@ def test_piped_output_and_exit_status_are_those_of_version_0_7_0(weave: Weave, c
     (old_status, old), (status, new, _) = RECORDED[command], weave.piped(*command.split())
     assert status == old_status
     old = old.replace(*CORRECTED.get(command, ("", "")))
+    old, new = DIGEST.sub(r"\1hash", old), DIGEST.sub(r"\1hash", new)
     if command == "report" or "--json" in command:
         expected = json.loads(without_advice(old))
         assert without_additions(json.loads(without_advice(new)), expected) == expected

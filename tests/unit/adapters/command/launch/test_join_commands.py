@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from adapters.command.common import UsageError
 from adapters.command.launch import token
 from adapters.command.launch.join_commands import invite_command, token_command
 from adapters.shared import agent_process, saved_config
@@ -50,7 +51,8 @@ def test_listing_the_invitations_creates_none(host: FakeHost) -> None:
 
 @pytest.mark.parametrize("lifetime", ["", "0s", "10", "1w", "1.5h", "-1h", "999999999d"])
 def test_invalid_lifetime_creates_no_invitation(fake_host: FakeHost, lifetime: str) -> None:
-    with pytest.raises(Failure, match="--expires needs a duration"):
+    error, message = (Failure, "--expires needs a duration") if lifetime else (UsageError, "--expires is empty")
+    with pytest.raises(error, match=message):
         invite_command([f"--expires={lifetime}", ADDRESS], "")
     assert fake_host.agent.changes == []
 
