@@ -71,3 +71,16 @@ def test_endpoint_on_a_host_without_a_route_does_not_count(cluster: Cluster) -> 
     explanation = why(h1, "web")
     assert explanation.headline.endswith("healthy endpoints: 0")
     assert "  h3 is unreachable from this host, so its endpoint 10.32.0.7 port 80 is not used" in lines(explanation)[1]
+
+
+def test_losing_version_of_a_conflict_is_shown_as_its_writers_command(cluster: Cluster) -> None:
+    h1, h2, h3 = cluster.hosts
+    losing = ServiceRecord("db", 5, "import", "tcp", 99, (h1.name,), ("nas:5432",), (), "none", 7, "shop", seen=(0, 5))
+    write(h3, service_key("db"), replace(losing, writer=h1.name))
+    write(h2, service_key("db"), replace(losing, revision=6, seen=(0, 6), port=98))
+    cluster.settle()
+    command = "weave service import db nas:5432 --port 99/tcp --on h1 --check none --network shop"
+    assert lines(why(h1, "db")) == [
+        "h2 defined it (service import)",
+        f"  h1 concurrently ran '{command}', which is not in force",
+    ]
