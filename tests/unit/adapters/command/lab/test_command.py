@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from pathlib import Path
 
 import pytest
@@ -58,7 +59,12 @@ def test_status_and_down_act_only_on_the_selected_lab(
 def test_double_dash_before_the_exec_command_is_optional(args: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     executed: list[tuple[str, ...]] = []
     monkeypatch.setattr(lab_command.os, "execvpe", lambda _program, args, _environment: executed.append(args))
-    lab_command.main(["--lab", "one", "exec", "A.a1", *args])
+    try:
+        lab_command.main(["--lab", "one", "exec", "A.a1", *args])
+    finally:
+        # This process was not replaced, so a later test's write to a closed socket would kill it.
+        inherited = signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+    assert inherited == signal.SIG_DFL
     assert [args[-4:] for args in executed] == [("ls", "-l", "--", "x")]
 
 
