@@ -19,6 +19,8 @@ TARGETS = {
         "tests/laws/test_ipam_laws.py::test_no_address_is_owned_by_two_hosts_or_leased_twice",
         # Scripted simulations, the stored scenarios, and a sample of every profile.
         "tests/sim/",
+        "tests/sim/test_concurrent_writes.py::test_warning",
+        "tests/sim/test_concurrent_writes.py::test_write_straight",
         # The main paths in a real kernel, with real agents, and with Docker.
         "tests/kernel/bpf/test_forwarding.py",
         "tests/kernel/checks/test_kernel_features.py",
@@ -47,6 +49,7 @@ TARGETS = {
         "tests/laws/test_wire_laws.py::test_arbitrary_field_values",
         "tests/laws/test_wire_laws.py::test_garbage_frame",
         "tests/sim/test_capacity.py",
+        "tests/sim/test_concurrent_writes.py",
         "tests/sim/test_cost_of_joins.py",
         "tests/sim/test_crash_points.py",
         "tests/sim/test_determinism.py",
