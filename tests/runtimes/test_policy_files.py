@@ -25,5 +25,7 @@ def test_large_policy_files_are_applied_until_the_hosts_limit_is_reached(host: C
     assert host.run("A", "weave", "policy", "apply", first) == ""
     refused = host.lab.run("A", "weave", "policy", "apply", large_file(tmp_path, "second"), timeout_s=TIMEOUT_S)
     assert f"no room for {COUNT} policies" in refused.stderr
-    assert host.run("A", "script", "-qec", f"weave policy apply {first}", "/dev/null") == "enforced on 1 of 1 hosts"
+    *notes, result = host.run("A", "script", "-qec", f"weave policy apply {first}", "/dev/null").splitlines()
+    assert {note.split()[-1] for note in notes} == {"unchanged"}
+    assert result == "enforced on 1 of 1 hosts"
     host.run("A", "weave", "policy", "rm", *(f"first/p{number}" for number in range(COUNT)))

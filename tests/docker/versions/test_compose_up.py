@@ -34,7 +34,9 @@ def test_postgresql_keeps_its_rows_behind_an_nginx_that_resolves_once(pair: Pair
     a(f"docker compose up -d --wait db; {psql} 'CREATE TABLE orders AS SELECT generate_series(1, 42)'")
 
     volume = a("docker inspect -f '{{range .Mounts}}{{.Name}}{{end}}' shop-db-1")
-    assert f"docker run --rm -v {volume}:/v:ro " in a.refusal("weave compose-up $A=front $B")
+    refusal = a.refusal("weave compose-up $A=front $B")
+    assert f"without its data: anonymous volume {volume}" in refusal
+    assert "repeat this command with --send-to" in refusal
     with ThreadPoolExecutor() as pool:
         # Each host waits for the other.
         list(pool.map(lambda directory: directory("weave compose-up $A=db,front $B"), (a, b)))
