@@ -167,6 +167,7 @@ class Mesh(Component):
         is_urgent = self.in_sync and not self._was_in_sync
         self._was_in_sync = self.in_sync
         if is_urgent:
+            self.dialler.synchronised()
             self._recover_links()
         if self.in_sync:
             self.short_ids.settle()

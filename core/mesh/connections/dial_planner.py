@@ -52,6 +52,8 @@ class DialPlanner:
         self.selected: Mapping[PeerName, None] | None = None
         self.served: frozenset[PeerName] = frozenset()
         self.plan = DialPlan()
+        self.has_synchronised = False
+        """The mesh has been in sync. That cannot be queried here, because it depends on the plan's targets."""
 
     def select(self, peers: Mapping[PeerName, None] | None, served: frozenset[PeerName]) -> None:
         """Record the choice of `sparse_graph`, and read where other hosts see these peers. O(links)."""
@@ -125,7 +127,8 @@ class DialPlanner:
         context, facts = self._context, self._context.facts
         self._revision = facts.revision
         self._versions = (*facts.version(*INPUTS), *map(facts.version_of_ours, OWN_INPUTS))
-        self._is_catching_up = not context.store.seq(facts.me) or bool(previous_incarnations(context))
+        is_new = not self.has_synchronised and not context.store.seq(facts.me)
+        self._is_catching_up = is_new or bool(previous_incarnations(context))
 
     def _release_separated(self) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""

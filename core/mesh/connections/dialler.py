@@ -192,6 +192,10 @@ class Dialler(Component):
         self._add_named(named_targets(context.facts) if is_resuming else context.config.targets)
         self.select(self._planner.selected, self._planner.served)
 
+    def synchronised(self) -> None:
+        """Let a new host dial the peers that it has learned of. After its first commit, that costs twice the gossip."""
+        self._planner.has_synchronised = True
+
     def resume(self, targets: Iterable[str]) -> None:
         """Add the targets of previous incarnations, except those that the operator has forgotten since."""
         self._add_named(tuple(target for target in targets if target not in self._targets.forgotten_early))
