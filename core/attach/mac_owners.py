@@ -20,8 +20,7 @@ from core.facts.types import AttachmentRecord, PeerRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.kernel.anti_spoofing import ReservedMacs
-from core.kernel.objects import KernelObject
-from core.kernel.plan import EXPOSED
+from core.kernel.plan import EXPOSED, MAC_SHARD, AttachmentId
 from core.ordered_set import OrderedSet
 from core.policy.workloads import workload_of
 from core.types import PeerName
@@ -29,18 +28,12 @@ from core.types import PeerName
 MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}")
 SHOWN_MAX = 5
 """The maximum number of conflicts that raise an alarm, and of owners listed in each."""
-TIMER = "macs/gather"
-GATHER_FROM_PEERS = 100
-"""From this many hosts, remote changes are batched for one millisecond per host. Reconciliation takes time proportional
-to the number of hosts, and in a large network containers start constantly."""
 Owner = tuple[PeerName, str]
 """Peer and key of the fact."""
 
 
 class MacOwners(Component):
     """The MAC addresses of all hosts and containers, updated incrementally."""
-
-    timers = (TIMER,)
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -49,7 +42,6 @@ class MacOwners(Component):
         self._groups: dict[str, list[str]] = {}
         """The addresses grouped by last octet, with one entry per owner."""
         self._objects: dict[str, ReservedMacs] = {}
-        self._is_gathering = False
 
     def facts_changed(self) -> None:
         """Process changed attachments and peers, and trigger reconciliation."""
@@ -64,26 +56,20 @@ class MacOwners(Component):
                 self._mac_of[owner] = now
                 self._groups.setdefault(now[-2:], []).append(now)
                 touched.add(now[-2:])
-        is_ours = self._context.me in self._changed_keys
         self._changed_keys.clear()
         for octet in touched:
             self._objects[octet] = ReservedMacs(octet, tuple(sorted(dict.fromkeys(self._groups[octet]))))
-        if not touched or not self._context.config.guards_macs:
+        if touched and self._context.config.guards_macs:
+            self._context.kernel.dirty(*((MAC_SHARD, octet) for octet in touched))
+
+    def desired(self, owners: Iterable[AttachmentId] | None = None) -> Iterator[ReservedMacs]:
+        """Yield the reserved addresses of the shards among `owners`, or of all shards for None."""
+        if not self._context.config.guards_macs:
             return
-        peers = len(self._context.facts.peers())
-        if is_ours or peers < GATHER_FROM_PEERS:
-            self._context.kernel.dirty(EXPOSED)
-        elif not self._is_gathering:
-            self._is_gathering = True
-            self._context.timer(TIMER, peers)
-
-    def timer(self, _name: str) -> None:
-        """Reconcile the batched changes."""
-        self._is_gathering = False
-        self._context.kernel.dirty(EXPOSED)
-
-    def desired_objects(self) -> Iterable[KernelObject]:
-        return [item for item in self._objects.values() if item.macs and self._context.config.guards_macs]
+        octets = self._objects if owners is None else [octet for kind, octet in owners if kind == MAC_SHARD]
+        for octet in octets:
+            if self._groups.get(octet):
+                yield self._objects[octet]
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield an alarm for each MAC address with several owners on reachable hosts. O(addresses)."""

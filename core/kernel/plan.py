@@ -49,6 +49,9 @@ AttachmentId = tuple[str, str]
 """The container ID and the interface name inside the container."""
 EXPOSED: AttachmentId = (EXPOSED_HOLDER, "weave")
 """The attachment of the host itself (`weave expose`). Its interface is the bridge, whatever the bridge's name."""
+MAC_SHARD = "weave/macs"
+"""`(MAC_SHARD, last octet)` owns one `ReservedMacs` object. These change with every container in the network, so they
+are reconciled separately from the host's routes. No container ID contains a slash."""
 ContainerObject = ContainerVeth | LibnetworkVeth | ContainerAddress | PolicyPort | ContainerRoute | ContainerLinkUp
 
 
