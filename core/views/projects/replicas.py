@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
 
 from core.containers.description import READY, STARTING, STOPPED, UNKNOWN
 from core.containers.index import all_containers, is_docker_down, local_containers
-from core.defaults import DOCKER_NETWORK, IFNAME
+from core.defaults import DOCKER_NETWORK
 from core.facts.index import FactIndex
-from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, ContainerRecord, LocalContainerRecord
 from core.types import PeerName
-from core.views.containers import COMPLETED, CONNECTED, RESTARTING, THIS_HOST, UNREACHABLE, container_state, network_of
+from core.views.containers import (
+    COMPLETED,
+    CONNECTED,
+    RESTARTING,
+    THIS_HOST,
+    UNREACHABLE,
+    container_state,
+    described_network,
+)
 
 HostStates = Mapping[PeerName, str]
 """From `core.views.containers.host_states`."""
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceReplica:
-    """One container of a Compose service. It may be stopped."""
+class ServiceReplica(NamedTuple):
+    """One container of a Compose service. It may be stopped.
+
+    Each view creates thousands, and a frozen dataclass takes several times as long for that.
+    """
 
     peer: PeerName
     ident: str
@@ -56,23 +65,13 @@ class ServiceReplica:
 def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[str]) -> Iterator[ServiceReplica]:
     """Yield the replicas on the hosts that have not been removed. `waiting` are local interfaces that are not up."""
     local = {(peer, record.name): record for peer, record in local_containers(facts) if peer in states}
-    members = [item for item in all_containers(facts) if item[0] in states]
-    network_at = {
-        (peer, cidr): network_of(attachment, record)
-        for peer, _, record in members
-        for holder in record.holders
-        if (attachment := facts.get(peer, attachment_key(holder, IFNAME), AttachmentRecord))
-        for cidr in attachment.addresses
-    }
-    for peer, ident, record in members:
+    for peer, ident, record in all_containers(facts):
         beside = local.pop((peer, record.name), None)
-        if not (record.project and record.service):
+        if not (record.project and record.service and peer in states):
             continue
         state = container_state(record, states[peer])
         if state == READY and states[peer] == THIS_HOST and any(holder in waiting for holder in record.holders):
             state = STARTING
-        # A sidecar has the addresses of another container.
-        cidrs = record.addresses or tuple(text.rpartition(" ")[2] for text in record.networks)
         yield ServiceReplica(
             *(peer, ident, record.name, record.project, record.service, state),
             is_running=record.state != STOPPED or record.is_crash_looping,
@@ -80,7 +79,7 @@ def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[s
             exit_code=record.exit_code,
             has_crashed=record.has_crashed,
             record=record,
-            networks=tuple(sorted({network_at.get((peer, cidr), DOCKER_NETWORK) for cidr in cidrs})),
+            networks=_networks(facts, peer, record),
             bridges=() if beside is None else beside.bridges,
         )
     for (peer, _), other in local.items():
@@ -91,6 +90,24 @@ def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[s
 def is_reached(states: HostStates, peer: PeerName) -> bool:
     """Return whether a host is this one, or connected to it."""
     return states.get(peer) in (THIS_HOST, CONNECTED)
+
+
+def _networks(facts: FactIndex, peer: PeerName, record: ContainerRecord) -> tuple[str, ...]:
+    """Return the names of a container's networks. A sidecar has the addresses of another container."""
+    named = facts.summary(peer, AttachmentRecord, _named_networks)
+    described = facts.summary(peer, ContainerRecord, _described_networks)
+    cidrs = record.addresses or [text.rpartition(" ")[2] for text in record.networks]
+    return tuple(sorted({named.get(cidr) or described.get(cidr, DOCKER_NETWORK) for cidr in cidrs}))
+
+
+def _named_networks(attachments: Iterable[tuple[str, AttachmentRecord]]) -> Mapping[str, str]:
+    """Return the network of each of a host's addresses, if that spans hosts by name."""
+    return {cidr: record.network for _, record in attachments if record.network for cidr in record.addresses}
+
+
+def _described_networks(containers: Iterable[tuple[str, ContainerRecord]]) -> Mapping[str, str]:
+    """Return the network of each of a host's addresses, by the fact of the container that has it."""
+    return {cidr: described_network(record, (cidr,)) for _, record in containers for cidr in record.addresses}
 
 
 def _off_network(peer: PeerName, record: LocalContainerRecord, *, is_current: bool) -> ServiceReplica:

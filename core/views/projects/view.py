@@ -49,12 +49,12 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
     grouped: dict[str, dict[str, list[ServiceReplica]]] = {}
     for replica in replicas:
         grouped.setdefault(replica.project, {}).setdefault(replica.service, []).append(replica)
-    running_in = _projects_by_service(replicas)
+    running_in = _projects_by_service(grouped)
 
     projects, problems, declared_networks = {}, list[ReportedProblem](), OrderedSet[str]()
     for name, own in sorted(grouped.items()):
         placements = Placements(facts, records.get(name, {}), hosts)
-        declared_networks.add_all(sorted(placements.networks()))
+        declared_networks.add_all(sorted(placements.networks))
         judge = _Judge(facts, states, name, own, placements, status.config.domain)
         if judge.services:
             found = list(judge.problems(running_in))
@@ -68,23 +68,14 @@ def problems_by_project(
     projects: Projects, problems: Sequence[ReportedProblem], me: PeerName
 ) -> dict[str, list[ReportedProblem]]:
     """Return those of all problems that are about each project, or its services, containers, networks or hosts."""
-    affected: dict[str, OrderedSet[str]] = {}
-    for service in projects.services:
-        containers = (replica.name for replica in service.replicas)
-        subjects = (
-            service.project,
-            f"{service.project}/{service.name}",
-            *containers,
-            *service.networks,
-            *service.hosts,
-        )
-        for subject in subjects:
-            affected.setdefault(subject, OrderedSet()).add(service.project)
-    by_project: dict[str, list[ReportedProblem]] = {name: [] for name in projects.by_name}
-    for problem in problems:
+    positions: dict[str, list[int]] = {}
+    for position, problem in enumerate(problems):
         is_about_host = problem.kind in (Problem.PEER_UNREACHABLE, Problem.DOCKER_DOWN)
-        for name in affected.get(problem.peer or me if is_about_host else problem.subject, ()):
-            by_project[name].append(problem)
+        positions.setdefault(problem.peer or me if is_about_host else problem.subject, []).append(position)
+    by_project = {}
+    for name, project in projects.by_name.items():
+        own = {position for subject in _subjects(project) if subject in positions for position in positions[subject]}
+        by_project[name] = [problems[position] for position in sorted(own)]
     return by_project
 
 
@@ -107,11 +98,10 @@ class _Judge:
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._declared = DeclaredProject(facts, states, name, placements) if placements.declarations else None
-        self._replicas = {
-            service: [with_outcome(it, placements) for it in own if self._declared is None or self._declared.owns(it)]
-            for service, own in replicas.items()
-        }
+        self._replicas = self._own_replicas(replicas)
         self.services = self._list_services()
+        self._spanning = [service for service in self.services if not self._is_separate(service)]
+        self._sole_data = {service.name: self._with_sole_data(service) for service in self._spanning}
         self._missing = self._missing_dependencies(domain)
         hosts = (PeerName(host) for service in self.services for host in service.hosts)
         self._without_docker = [peer for peer in dict.fromkeys(hosts) if is_docker_down(facts, peer)]
@@ -122,9 +112,10 @@ class _Judge:
         """Yield the project's problems, given the projects in which each service runs."""
         if self._declared is not None and not self._is_stopped:
             yield from self._declared.problems(self.services)
-        for service in (service for service in self.services if not self._is_separate(service)):
-            yield from inferred.split_volume(self._facts, self._with_sole_data(service))
-            yield from inferred.differing_service(self._facts, service.replicas)
+        for service in self._spanning:
+            if len(service.hosts) > 1:
+                yield from inferred.split_volume(self._facts, self._sole_data[service.name])
+                yield from inferred.differing_service(self._facts, service.replicas)
         for needed in self._missing:
             if needed in running_in:
                 yield inferred.service_in_other_project(self._name, needed, running_in[needed])
@@ -140,11 +131,20 @@ class _Judge:
             *(f"{name}: {text}" for name, text in failures.items()),
         )
         data_hosts = {
-            service.name: tuple(it.peer for it in self._with_sole_data(service) if it.is_running and it.record)
-            for service in self.services
-            if not self._is_separate(service)
+            name: tuple(it.peer for it in replicas if it.is_running and it.record)
+            for name, replicas in self._sole_data.items()
         }
         return ComposeProject(self._name, tuple(self.services), failures, causes, self._is_stopped, data_hosts)
+
+    def _own_replicas(self, replicas: Replicas) -> Replicas:
+        """Return the containers that belong to the project, with the outcomes that their hosts remember."""
+        placements, declared = self._placements, self._declared
+        if not placements.records:
+            return replicas
+        return {
+            service: [with_outcome(it, placements) for it in own if declared is None or declared.owns(it)]
+            for service, own in replicas.items()
+        }
 
     def _list_services(self) -> list[ComposeService]:
         if self._declared is not None:
@@ -160,7 +160,8 @@ class _Judge:
         for record in self._placements.records.values():
             known += (*record.completed, *record.unpublished, *record.optional, *record.jobs)
         missing = inferred.missing_dependencies(self._replicas, domain)
-        return {name: by for name, by in missing.items() if name not in map(str.lower, known)}
+        accounted_for = frozenset(map(str.lower, known))
+        return {name: by for name, by in missing.items() if name not in accounted_for}
 
     def _failure(self, service: ComposeService) -> str:
         declared = self._declared
@@ -200,21 +201,35 @@ class _Judge:
         """Return the replicas with data, unless each is meant to have its own."""
         declared = self._declared
         with_data = [it for it in service.replicas if (declared.has_data(it) if declared else it.has_volume)]
+        if all(replica.is_replicated for replica in with_data):
+            return []
         peers = dict.fromkeys(replica.peer for replica in with_data if replica.is_running)
         is_placed_so = len(peers) > 1 and self._placements.are_together(service.name, peers)
-        return [] if is_placed_so or all(replica.is_replicated for replica in with_data) else with_data
+        return [] if is_placed_so else with_data
 
     def _is_separate(self, service: ComposeService) -> bool:
         """Return whether each host has its own project of this name, in which no other service could mix them up."""
+        if len(self.services) > 1:
+            return False
         peers = dict.fromkeys(replica.peer for replica in service.replicas)
-        return len(self.services) == 1 and len(peers) > 1 and self._placements.are_separate(peers)
+        return len(peers) > 1 and self._placements.are_separate(peers)
 
 
-def _projects_by_service(replicas: Sequence[ServiceReplica]) -> dict[str, OrderedSet[str]]:
+def _subjects(project: ComposeProject) -> list[str]:
+    """Return the names under which a problem concerns a project."""
+    subjects = [project.name]
+    for service in project.services:
+        containers = [replica.name for replica in service.replicas]
+        subjects += (f"{project.name}/{service.name}", *containers, *service.networks, *service.hosts)
+    return subjects
+
+
+def _projects_by_service(by_project: Mapping[str, Replicas]) -> dict[str, OrderedSet[str]]:
     projects: dict[str, OrderedSet[str]] = {}
-    for replica in replicas:
-        if replica.is_serving and replica.record is not None:
-            projects.setdefault(replica.service.lower(), OrderedSet()).add(replica.project)
+    for project, services in by_project.items():
+        for service, replicas in services.items():
+            if any(replica.is_serving and replica.record is not None for replica in replicas):
+                projects.setdefault(service.lower(), OrderedSet()).add(project)
     return projects
 
 
