@@ -114,7 +114,7 @@ def reset(args: list[str]) -> int:
     from adapters.command.compose.host_directory import warn_of_placed_projects
     from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
-    from adapters.command.sole_relay import sole_relay_warning
+    from adapters.command.reset_warnings import reset_warnings
     from adapters.shared.options.docker_plugin import PluginOptions
 
     parsed = Arguments("reset", args)
@@ -132,10 +132,10 @@ def reset(args: list[str]) -> int:
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
     warn_of_placed_projects()
     _remind_of_shells()
-    relay_warning = "" if pid is None else sole_relay_warning()
+    warnings = "" if pid is None else reset_warnings()
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
-    print_stderr(relay_warning)
+    print_stderr(warnings)
     try:
         if pid is None:
             _warn_of_attached(agent_process.last_options(runtime))

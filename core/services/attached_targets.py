@@ -14,7 +14,6 @@ from core.dns.fqdn import key_of
 from core.dns.records import EXPORTED, is_in_network, zone_key
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord, ServiceRecord
-from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
 from core.services.local_endpoints import name_key_of
 from core.services.projects import NO_PROJECT, project_of
@@ -27,21 +26,9 @@ class AttachedTargets:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._labels = PeerLabels(context)
 
-    def hosts_of(self, service: ServiceRecord) -> str:
-        """Return the nicknames of the hosts with a container that a target selects; empty if there are none."""
-        peers: OrderedSet[PeerName] = OrderedSet()
-        for target in map(target_of, service.targets):
-            if target.address is not None:
-                peers.add_all(self._peers.get(address_text(target.address), ()))
-            else:
-                name = name_key_of(target.host, self._context.config.domain)
-                peers.add_all(self._peers.get(target.host) or self._peers.get(name) or ())
-        return self._labels.listed(sorted(peers)) if peers else ""
-
-    def peers_on_network(self, service: ServiceRecord) -> list[PeerName]:
-        """Return the hosts with a container that a target selects on the service's named network."""
+    def peers_of(self, service: ServiceRecord) -> list[PeerName]:
+        """Return the hosts with a container that a target selects."""
         peers: OrderedSet[PeerName] = OrderedSet()
         for target in service.targets:
             tied = project_of(service, target)
@@ -49,12 +36,20 @@ class AttachedTargets:
         return sorted(peers)
 
     def projects_of(self, service: ServiceRecord, target: str) -> list[str]:
-        """Return the Compose projects that have a target's name on the service's named network."""
+        """Return the Compose projects that have a target's name on the service's network."""
         return sorted(OrderedSet(project for _, project in self._holders(service.network, target) if project))
+
+    def projects_behind(self, service: ServiceRecord) -> tuple[str, ...]:
+        """Return the Compose projects to which an export forwards, or is tied."""
+        projects: OrderedSet[str] = OrderedSet()
+        for target in service.targets:
+            tied = project_of(service, target)
+            projects.add_all(self.projects_of(service, target) if tied is None else (tied,))
+        return tuple(sorted(project for project in projects if project != NO_PROJECT))
 
     def network_advice(self, service: ServiceRecord) -> str:
         """Return the advice for an export on `weave` whose target is only on a named network; otherwise empty."""
-        if self.hosts_of(service) or not (network := self.named_network_of(service)):
+        if self.peers_of(service) or not (network := self.named_network_of(service)):
             return ""
         return (
             f"it is on the Docker network {network}; run 'weave service rm {service.name}', and export it again with "
@@ -75,7 +70,13 @@ class AttachedTargets:
 
     def _holders(self, network: str, target: str) -> OrderedSet[tuple[PeerName, str]]:
         """Return the host and the project of each container that has a target's name or address on a network."""
-        return self._on_networks.get(key_on_network(target_of(target).host, network), OrderedSet())
+        parsed = target_of(target)
+        if network:
+            return self._on_networks.get(key_on_network(parsed.host, network), OrderedSet())
+        if parsed.address is not None:
+            return self._on_weave.get(address_text(parsed.address), OrderedSet())
+        name = name_key_of(parsed.host, self._context.config.domain)
+        return self._on_weave.get(parsed.host) or self._on_weave.get(name, OrderedSet())
 
     @cached_property
     def _on_networks(self) -> dict[str, OrderedSet[tuple[PeerName, str]]]:
@@ -90,17 +91,21 @@ class AttachedTargets:
         return holders
 
     @cached_property
-    def _peers(self) -> dict[str, OrderedSet[PeerName]]:
-        """The hosts that have a container, by its identity, each of its addresses and each of its names."""
-        peers: dict[str, OrderedSet[PeerName]] = {}
-        for peer, key, attachment in self._context.facts.all(AttachmentRecord):
-            texts = (read_attachment_key(key)[0], *(cidr.partition("/")[0] for cidr in attachment.addresses))
+    def _on_weave(self) -> dict[str, OrderedSet[tuple[PeerName, str]]]:
+        """The containers of the network `weave`, by their identity, each of their addresses and each of their names."""
+        facts, holders = self._context.facts, dict[str, OrderedSet[tuple[PeerName, str]]]()
+        containers = by_holder(facts)
+        for peer, key, attachment in facts.all(AttachmentRecord):
+            ident = read_attachment_key(key)[0]
+            container = containers.get((peer, ident))
+            texts = (ident, *(cidr.partition("/")[0] for cidr in attachment.addresses))
             for text in () if attachment.network else texts:
-                peers.setdefault(text, OrderedSet()).add(peer)
-        for peer, _, name in self._context.facts.all(NameRecord):
-            if name.container != EXPORTED and peer in peers.get(address_text(Address(name.address)), {}):
-                peers.setdefault(key_of(name.name), OrderedSet()).add(peer)
-        return peers
+                holders.setdefault(text, OrderedSet()).add((peer, container.project if container else NO_PROJECT))
+        for peer, _, name in facts.all(NameRecord):
+            owners = [owner for owner in holders.get(address_text(Address(name.address)), ()) if owner[0] == peer]
+            if owners and name.container != EXPORTED:
+                holders.setdefault(key_of(name.name), OrderedSet()).add_all(owners)
+        return holders
 
 
 def _forms(name: NameRecord) -> tuple[str, ...]:

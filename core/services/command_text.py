@@ -1,19 +1,34 @@
-"""Formats a service as the command that defines it, so that users can read a replaced version and bring it back."""
+"""Formats a service as the command that defines it, so that users can restore a replaced version, or move it."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 
 from core.facts.types import ServiceRecord
 from core.services.health_checks import NONE, TCP
 from core.services.registry import EXPORT, REMOVED
+from core.services.status import ServiceStatus
 
 
 def command_of(record: ServiceRecord, label: Callable[[str], str]) -> str:
     """Return a command that has the same result on every host. `label` returns the display name of a peer."""
     if record.kind == REMOVED:
         return shlex.join(("weave", "service", "rm", record.name))
+    return _definition(record, map(label, record.hosts) if record.hosts else ("all",))
+
+
+def move_advice(service: ServiceRecord | ServiceStatus, lost: Collection[str], label: Callable[[str], str]) -> str:
+    """Return how to take a service off some of its hosts, with commands that need no editing."""
+    remaining = [label(host) for host in service.hosts if host not in lost]
+    command = _definition(service, remaining)
+    if remaining:
+        return f"to serve it only on its other hosts, run '{command}'"
+    return f"to move it, run '{command}' on the new host; to remove it, run 'weave service rm {service.name}'"
+
+
+def _definition(record: ServiceRecord | ServiceStatus, hosts: Iterable[str]) -> str:
+    """Without hosts, the command binds the service to the host on which it is run."""
     words, port = ["weave", "service", record.kind, record.name], f"{record.port}/{record.protocol}"
     if record.kind == EXPORT:
         words.append(port)
@@ -21,7 +36,7 @@ def command_of(record: ServiceRecord, label: Callable[[str], str]) -> str:
             words += ("--to", target)
     else:
         words += (*record.targets, "--port", port)
-    for host in map(label, record.hosts) if record.hosts else ("all",):
+    for host in hosts:
         words += ("--on", host)
     if record.check != (TCP if record.protocol == "tcp" else NONE):
         words += ("--check", record.check)

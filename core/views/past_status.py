@@ -31,8 +31,9 @@ from core.mesh.build_status import describe_facts
 from core.mesh.routing.short_ids import ShortIds
 from core.mesh.routing.topology import Topology
 from core.policy.workloads import workload_names
-from core.services.build_status import describe
+from core.services.build_status import LocalFindings, describe
 from core.services.registry import ServiceRegistry
+from core.services.status import ServiceStatus
 from core.types import Instant, PeerName
 from core.views.status import Status
 from crdt.fact import Delta, Origin
@@ -81,8 +82,6 @@ class Past:
         routed = FixedNetwork(reached=frozenset((context.me, *hops)), next_hops=hops)
         ipam, zone = self._ipam(), Zone(replace(context, network=routed))
         zone.facts_changed()
-        services = ServiceRegistry(context)
-        services.refresh()
         return Status(
             config=context.config,
             incarnation=context.facts.me.incarnation,
@@ -90,7 +89,7 @@ class Past:
             ipam=ipam,
             attachments=tuple(self._attachments()),
             names=zone.describe(),
-            services=describe(services, context.me),
+            services=self.services(),
             kernel=(),
             disk="",
             origins=len(context.store.origins()),
@@ -99,6 +98,12 @@ class Past:
             problems=() if ipam is None else ipam.problems,
             workloads=workload_names(context.facts),
         )
+
+    def services(self) -> tuple[ServiceStatus, ...]:
+        """Return the status of the services, without the results of this host's own checks."""
+        registry = ServiceRegistry(self.context)
+        registry.refresh()
+        return describe(registry, LocalFindings())
 
     def reachable(self, peer: PeerName) -> bool:
         """Return whether there was a route to a peer."""

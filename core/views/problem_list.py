@@ -248,10 +248,8 @@ def _containers(status: Status) -> Iterator[ReportedProblem]:
 def _services_and_policies(status: Status) -> Iterator[ReportedProblem]:
     for service in status.services:
         if service.problem:
-            text = f"{service.name}: {service.problem}"
-            yield ReportedProblem(
-                WARNING, "services", text, "see 'weave service ls'", code=Problem.SERVICE, subject=service.name
-            )
+            text, advice = f"{service.name}: {service.problem}", service.advice or "see 'weave service ls'"
+            yield ReportedProblem(WARNING, "services", text, advice, code=Problem.SERVICE, subject=service.name)
     if status.policy is None:
         return
     for policy in status.policy.policies:

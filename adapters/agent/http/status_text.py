@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 from adapters.agent.http.sanitize import lines_of
+from adapters.agent.http.service_text import problem_text
 from adapters.agent.part import Entry
-from adapters.shared.container_ids import with_short_ids
 from core.config import WEAVE_NET
 from core.defaults import DOCKER_NETWORK, ENDPOINT
 from core.dns.status import NameStatus
@@ -191,7 +191,7 @@ def _services(status: Status) -> Iterator[tuple[str, str]]:
     yield "Endpoints", str(sum(service.answering for service in status.services))
     for service in status.services:
         if service.problem:
-            yield "Trouble", f"{service.name}: {with_short_ids(service.problem)}"
+            yield "Trouble", f"{service.name}: {problem_text(service)}"
 
 
 def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:

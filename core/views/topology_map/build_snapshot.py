@@ -61,7 +61,7 @@ def draw(
     | `tries` | direction and address | `address outbound state info peer retry_at_ms` |
     | `containers` | `peer container ifname` | as below |
     | `names` | `peer container name address` | `name address peer container is_present why at_ms` |
-    | `services` | name | `name kind protocol port hosts targets network endpoints trouble at_ms` |
+    | `services` | name | `name kind protocol port hosts targets network endpoints at_ms`, and as below |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
     | `projects` | `project service` | `project service ready is_completed failure peers networks replicas` |
@@ -71,6 +71,8 @@ def draw(
     A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`,
     and `is_revoked address lost_at_ms`. In a locked network, its `admitted_by` is a nickname, or empty for the
     password; otherwise null.
+
+    A service also has `trouble advice caveats lost_hosts`, and the `projects` that its problem affects.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
@@ -375,6 +377,10 @@ def _services(status: Status) -> Iterator[tuple[str, Item]]:
                 "network": service.network or DOCKER_NETWORK,
                 "endpoints": endpoints,
                 "trouble": service.problem,
+                "advice": service.advice,
+                "caveats": service.caveats,
+                "lost_hosts": service.lost_hosts,
+                "projects": service.affected_projects,
                 "at_ms": _number(service.at_ms),
             },
         )

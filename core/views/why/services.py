@@ -10,7 +10,8 @@ from core.facts.types import EndpointRecord, JoinedRecord, ServiceRecord
 from core.services.command_text import command_of
 from core.services.projects import project_of
 from core.services.registry import REMOVED, is_valid_service
-from core.types import Address, PeerName, address_text
+from core.services.status import ServiceStatus
+from core.types import PeerName, address_text
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited
 
 EARLIER_MAX = 20
@@ -36,18 +37,21 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
             f"{_writer(evidence, newest)} removed it{received}", record.at_ms, newest.cited, is_main=True
         )
         return f"service {name} was removed", (last_change, *others)
-    endpoints = tuple(_endpoints(evidence, record))
+    status = next(service for service in evidence.past.services() if service.name == name)
     hosts = evidence.listed(record.hosts) or "all hosts"
-    answering = f"healthy endpoints: {sum(evidence.has_route(fact.peer) for fact in endpoints)}"
+    answering = f"healthy endpoints: {status.answering}"
+    if not status.is_served:
+        answering += ", but no reachable host serves the port"
     subject = f"service {name} on the network {record.network}" if record.network else f"service {name}"
     headline = f"{subject}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
     text = f"{_writer(evidence, newest)} defined it (service {record.kind}){received}"
     last_change = Step(text, record.at_ms, newest.cited, is_main=True)
     return headline, (
+        *_problem_steps(status),
         last_change,
         *_projects(record),
         *_joined(evidence, record),
-        *(_endpoint_step(evidence, fact) for fact in endpoints),
+        *_endpoint_steps(evidence, record, status),
         *others,
     )
 
@@ -83,21 +87,31 @@ def _joined(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
             yield Step(f"{host} has the address {body.address} in {body.network}", depth=1)
 
 
-def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[ParsedFact[EndpointRecord]]:
+def _problem_steps(status: ServiceStatus) -> Iterator[Step]:
+    if status.problem:
+        yield Step(status.problem, is_main=True)
+    if status.advice:
+        yield Step(status.advice, depth=1, is_main=True)
+    for caveat in status.caveats:
+        yield Step(caveat, is_main=True)
+
+
+def _endpoint_steps(evidence: Evidence, record: ServiceRecord, status: ServiceStatus) -> Iterator[Step]:
+    """Yield the state of each endpoint, and cite the facts with which its host has published it."""
+    published: dict[tuple[PeerName, int, int], list[ParsedFact[EndpointRecord]]] = {}
     for fact in evidence.live(EndpointRecord):
         body = fact.body
         is_of_service = (body.service, body.network) == (record.name, record.network)
         if is_of_service and body.target in (*record.targets, *record.former):
-            yield fact
-
-
-def _endpoint_step(evidence: Evidence, fact: ParsedFact[EndpointRecord]) -> Step:
-    body, host = fact.body, evidence.of(fact.peer)
-    endpoint = f"{address_text(Address(body.address))} port {body.port}"
-    text = f"{host} reports {endpoint} as a healthy endpoint for {body.target}"
-    if not evidence.has_route(fact.peer):
-        text = f"{host} is unreachable from this host, so its endpoint {endpoint} is not used; it was reported"
-    return Step(text, body.at_ms, fact.cited, 1, is_main=True)
+            published.setdefault((fact.peer, body.address, body.port), []).append(fact)
+    for endpoint in status.endpoints:
+        host, address = evidence.of(endpoint.peer), f"{address_text(endpoint.address)} port {endpoint.port}"
+        if endpoint.problem:
+            yield Step(f"the endpoint {address} on {host} is not healthy: {endpoint.problem}", depth=1, is_main=True)
+            continue
+        for fact in published.get((endpoint.peer, endpoint.address, endpoint.port), ()):
+            text = f"{host} reports {address} as a healthy endpoint for {fact.body.target}"
+            yield Step(text, fact.body.at_ms, fact.cited, 1, is_main=True)
 
 
 def _concurrent(evidence: Evidence, losers: list[ParsedFact[ServiceRecord]]) -> Iterator[Step]:

@@ -18,8 +18,10 @@ from tests.unit.adapters.command.served_network import Weave
 TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8")
 CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
 """Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
-ADDED = re.compile(r"^ +Service: warnings\n( +Warning: .*\n)+\n|^ +this host does not dial it, .*\n", re.M)
-"""A block of `weave status`, and a step of `weave why`, that this network did not have then."""
+ADDED = re.compile(
+    r"^ +Service: warnings\n( +Warning: .*\n)+\n|^ +(this host does not dial it,|no healthy endpoint for) .*\n", re.M
+)
+"""A block of `weave status`, and steps of `weave why`, that this network did not have then."""
 DIGEST = re.compile(r'("Digest": ?")[0-9a-f]{32}')
 """The hash of all stored facts, which changes whenever a record gains a field."""
 RECORDED = {

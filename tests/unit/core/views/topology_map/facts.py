@@ -29,6 +29,7 @@ from core.facts.types import (
     PeerRecord,
     SeedAccepted,
     ServiceRecord,
+    gone,
     put,
 )
 from core.ipam.address_range import universe_of
@@ -70,6 +71,10 @@ class Hosts:
             record = LinkRecord(f"192.0.2.{remote[-1]}:6783", end == dialler, transport != "", transport)
             self.publish(end, put(link_key(remote), record))
 
+    def unlink(self, one: PeerName, other: PeerName) -> None:
+        for end, remote in ((one, other), (other, one)):
+            self.publish(end, gone(link_key(remote), LinkRecord))
+
     def attach(self, peer: PeerName, container: str, address: str) -> None:
         record = AttachmentRecord("02:00:00:00:00:07", (f"{address}/24",), f"/run/netns/{container}", True, "attach", 7)
         name = f"{container}.weave.local."
@@ -99,7 +104,10 @@ class Hosts:
         self.publish(BOB, put(service_key("web"), service))
         self.publish(CAT, put(endpoint_key("web", "db:80", address, 80), endpoint))
 
-    def snapshot(self) -> dict[str, Section]:
+    def past(self) -> Past:
         streams = [self.store.delta_for(origin, 0) for origin in self.store.origins()]
-        past = Past(CONFIG, streams, 0, random.Random(0))
+        return Past(CONFIG, streams, 0, random.Random(0))
+
+    def snapshot(self) -> dict[str, Section]:
+        past = self.past()
         return draw(past.describe(), past.context.facts)

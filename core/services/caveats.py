@@ -1,0 +1,87 @@
+"""Finds the clients that a service may fail although its endpoints are healthy, because no check takes their path.
+
+A caveat is no problem: the agent does not interpret the host's firewall, and does not know who the clients are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+
+from core.facts.types import ServiceRecord
+from core.ipam.peer_names import PeerLabels
+from core.mesh.connections.peer_locations import GLOBAL_IPV6
+from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.services.registry import IMPORT, ServiceRegistry, targets_of
+from core.services.target import Target
+from core.types import Address, PeerName, is_v4
+
+
+class Caveats:
+    """The caveats for one command or status. The first query is O(hosts)."""
+
+    def __init__(self, registry: ServiceRegistry) -> None:
+        self._registry = registry
+        self._context = registry.context
+        self._labels = PeerLabels(registry.context)
+
+    def of(self, service: ServiceRecord) -> tuple[str, ...]:
+        """Return the caveats of a service, each with what to do."""
+        return tuple(self._own_ports(service) if service.kind == IMPORT else self._ipv6_clients(service))
+
+    def _own_ports(self, service: ServiceRecord) -> Iterator[str]:
+        """Yield the targets that are ports of an importing host itself.
+
+        A connection is translated only once, so ours skips Docker's DNAT, and enters the host's INPUT chain. The health
+        check starts on the host, where Docker's DNAT applies and firewalls accept it.
+        """
+        for target in targets_of(service.targets):
+            if hosts := self._serving(service, self._hosts_at(target)):
+                rule = (
+                    f"ufw allow in on {self._context.config.bridge} to any port {target.port} proto {service.protocol}"
+                )
+                yield (
+                    f"{target} is a port of {hosts} itself, so containers reach it only if that host's firewall allows "
+                    f"them, as after '{rule}'; the health check does not test that. A port that Docker publishes also "
+                    "needs Docker's userland proxy, so connect its container to the network instead"
+                )
+
+    def _ipv6_clients(self, service: ServiceRecord) -> Iterator[str]:
+        """Yield the hosts whose IPv6 clients an export refuses, because DNAT stays within one address family."""
+        if self._is_ipv4_only(service) and (hosts := self._serving(service, self._hosts_with_ipv6)):
+            yield (
+                f"{service.name} is IPv4 only, like its targets, so it does not serve clients that connect to {hosts} "
+                "over IPv6; for those, publish the port with Docker there, or use a reverse proxy"
+            )
+
+    def _is_ipv4_only(self, service: ServiceRecord) -> bool:
+        if endpoints := self._registry.endpoints(service.name):
+            return all(is_v4(Address(endpoint.address)) for _, endpoint in endpoints)
+        # Named networks have only IPv4.
+        are_names_ipv4 = bool(service.network) or all(is_v4(subnet.lo) for subnet in self._context.config.subnets)
+        addresses = (target.address for target in targets_of(service.targets))
+        return all(are_names_ipv4 if address is None else is_v4(address) for address in addresses)
+
+    def _serving(self, service: ServiceRecord, peers: Iterable[PeerName]) -> str:
+        """Return the names of those of some hosts that serve a service; empty if none does."""
+        return self._labels.listed(peer for peer in peers if not service.hosts or peer in service.hosts)
+
+    def _hosts_at(self, target: Target) -> list[PeerName]:
+        """Return the hosts that have a target's address, or whose nickname is its hostname."""
+        if target.address is not None:
+            return self._hosts_by_address.get(target.address, [])
+        return self._labels.named(target.host) or self._labels.named(target.host.partition(".")[0])
+
+    @cached_property
+    def _hosts_by_address(self) -> dict[Address, list[PeerName]]:
+        """Hosts in different private networks can have the same address."""
+        facts, hosts = self._context.facts, dict[Address, list[PeerName]]()
+        for peer in facts.peers():
+            for address in addresses_of(facts, peer):
+                hosts.setdefault(address, []).append(peer)
+        return hosts
+
+    @cached_property
+    def _hosts_with_ipv6(self) -> list[PeerName]:
+        owners = (peers for address, peers in self._hosts_by_address.items() if address in GLOBAL_IPV6)
+        return sorted({peer for peers in owners for peer in peers})
