@@ -128,7 +128,8 @@ def _connections(status: Status) -> Iterator[ReportedProblem]:
     # A host whose inbound connections were refused is listed once, and not at all if it has connected since.
     seen = {_host(line): None for line in lines if line.peer is not None}
     peers = status.mesh.peers if any(line.peer is None for line in lines) else ()
-    peer_at = {_host(link): link.peer for peer in peers for link in peer.links}
+    has_unknown_peer = any(not (line.peer or line.expected) and line.state != "pending" for line in lines)
+    peer_at = {_host(link): link.peer for peer in peers for link in peer.links} if has_unknown_peer else {}
     routed = dict(status.mesh.next_hops)
     unused_public: dict[str, HostPort] = dict(status.mesh.unused_public)
     reached = {peer.peer for peer in peers if peer.is_reachable and peer.peer in routed}

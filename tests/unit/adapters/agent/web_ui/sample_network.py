@@ -63,6 +63,10 @@ class Sample:
         """Return the topology map."""
         return sample(self.hosts, self.containers, self.name)
 
+    async def view(self, compute: Callable[[Callable[[], Picture]], object]) -> object:
+        """Call a function with the one that draws the map."""
+        return compute(self.picture)
+
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         """Return traffic on some links of the first host."""
         return {
