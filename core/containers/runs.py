@@ -36,11 +36,16 @@ class Runs:
     """The last run was watched, and got no stop signal."""
     _restart_count: int | None = None
     _restarts_in_a_row: int = 0
+    _last_exit_code: int = 0
 
     @property
     def is_crash_looping(self) -> bool:
         """Whether Docker keeps restarting the container."""
         return self._restarts_in_a_row >= LOOP_RESTARTS
+
+    def exit_code(self, description: Description) -> int:
+        """Return the status to publish. Docker resets it at each restart, so that of a crash loop is remembered."""
+        return self._last_exit_code if self.is_crash_looping else description.exit_code or 0
 
     def started(self) -> None:
         """Begin a run, which may end before Docker describes it."""
@@ -58,6 +63,9 @@ class Runs:
         self.was_stopped = has_stop_signal or SIGKILL in signals or (self.was_stopped and not is_running)
         seems_stopped = description.exit_code in STOP_CODES and not (self._is_watched or self.has_crashed)
         self.has_crashed = bool(description.exit_code) and not (is_running or self.was_stopped or seems_stopped)
+        self.has_crashed |= bool(description.start_error)
+        if not is_running:
+            self._last_exit_code = description.exit_code or 0
         self._is_undisturbed = not has_stop_signal and (is_running or self._is_undisturbed or self.has_succeeded)
         self.has_succeeded = self._is_undisturbed and description.has_exited_cleanly
         before, self._restart_count = self._restart_count, description.restart_count
@@ -71,4 +79,4 @@ class Runs:
 
     def settled(self) -> None:
         """End a series of restarts."""
-        self._restarts_in_a_row = 0
+        self._restarts_in_a_row = self._last_exit_code = 0

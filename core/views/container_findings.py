@@ -35,7 +35,8 @@ def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
             host = nickname(facts, peer)
             advice = f"on {host}, see 'docker logs {shlex.quote(record.name)}'"
             if record.is_crash_looping:
-                kind, state = Problem.CONTAINER_CRASH_LOOP, "in a crash loop: it exits soon after each restart"
+                status = f" with status {record.exit_code}" if record.exit_code else ""
+                kind, state = Problem.CONTAINER_CRASH_LOOP, f"in a crash loop: it exits{status} soon after each restart"
             else:
                 kind, state = Problem.CONTAINER_UNHEALTHY, "unhealthy: it fails its health check"
                 advice += ", and the check's output under Health in 'docker inspect'"

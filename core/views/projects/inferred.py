@@ -62,8 +62,9 @@ def missing_dependencies(replicas: Replicas, domain: str) -> dict[str, str]:
         needed: replica.service
         for own in replicas.values()
         for replica in own
-        for name in (replica.record.needs if replica.record else ())
-        if (needed := name.removesuffix(f".{domain.lower()}")) not in present
+        if replica.needs and replica.record
+        for needed in replica.dependencies(domain)
+        if needed not in present
     }
 
 

@@ -50,6 +50,12 @@ class ServiceReplica(NamedTuple):
     """Those of our networks that it is on now."""
     bridges: tuple[str, ...] = ()
     """The user-defined bridges that it is on now."""
+    start_error: str = ""
+    """The category of the error with which its last start has failed."""
+    needs: tuple[str, ...] = ()
+    """The DNS names of the services that it depends on, as far as they are known."""
+    has_own_network: bool = False
+    """It is known to run with interfaces of its own, unlike a sidecar or a container on the host's network."""
 
     @property
     def is_serving(self) -> bool:
@@ -60,6 +66,10 @@ class ServiceReplica(NamedTuple):
     def is_replicated(self) -> bool:
         """Whether its label says that it is meant to run on several hosts."""
         return self.record is not None and self.record.is_replicated
+
+    def dependencies(self, domain: str) -> list[str]:
+        """Return the services that it depends on, in lower case."""
+        return [name.removesuffix(f".{domain.lower()}") for name in self.needs]
 
 
 def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[str]) -> Iterator[ServiceReplica]:
@@ -81,6 +91,9 @@ def service_replicas(facts: FactIndex, states: HostStates, waiting: Collection[s
             record=record,
             networks=_networks(facts, peer, record),
             bridges=() if beside is None else beside.bridges,
+            start_error=record.start_error,
+            needs=record.needs,
+            has_own_network=bool(record.holders),
         )
     for (peer, _), other in local.items():
         if other.project and other.service:
@@ -125,4 +138,7 @@ def _off_network(peer: PeerName, record: LocalContainerRecord, *, is_current: bo
         exit_code=record.exit_code,
         has_crashed=record.has_crashed,
         bridges=record.bridges,
+        start_error=record.start_error,
+        needs=record.needs,
+        has_own_network=record.has_own_network,
     )

@@ -14,7 +14,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from core.containers.declared import project_records
-from core.containers.description import STOPPED
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
 from core.health.diagnostic import ReportedProblem, warning
@@ -22,8 +21,9 @@ from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.container_findings import hosts_text, listed, nickname
-from core.views.containers import COMPLETED, RESTARTING, THIS_HOST, host_states, waiting_holders
+from core.views.containers import COMPLETED, THIS_HOST, host_states, waiting_holders
 from core.views.projects import inferred
+from core.views.projects.causes import replica_cause
 from core.views.projects.declared_project import CHECK, DeclaredProject, with_outcome
 from core.views.projects.inferred import Replicas
 from core.views.projects.placements import Placements
@@ -97,12 +97,13 @@ class _Judge:
         self, facts: FactIndex, states: HostStates, name: str, replicas: Replicas, placements: Placements, domain: str
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
+        self._domain = domain
         self._declared = DeclaredProject(facts, states, name, placements) if placements.declarations else None
         self._replicas = self._own_replicas(replicas)
         self.services = self._list_services()
         self._spanning = [service for service in self.services if not self._is_separate(service)]
         self._sole_data = {service.name: self._with_sole_data(service) for service in self._spanning}
-        self._missing = self._missing_dependencies(domain)
+        self._missing = self._missing_dependencies()
         hosts = (PeerName(host) for service in self.services for host in service.hosts)
         self._without_docker = [peer for peer in dict.fromkeys(hosts) if is_docker_down(facts, peer)]
         shown = (replica for service in self.services for replica in service.replicas)
@@ -125,16 +126,21 @@ class _Judge:
         failures = {service.name: text for service in self.services if (text := self._failure(service))}
         failures |= {name: f"it is missing, and {by} depends on it" for name, by in self._missing.items()}
         failing = [service for service in self.services if service.name in failures]
+        roots, symptoms = self._replica_causes(failing)
         causes = (
-            *self._root_causes(failing),
+            *self._host_causes(failing),
+            *roots,
             *(problem.result for problem in problems),
+            *symptoms,
             *(f"{name}: {text}" for name, text in failures.items()),
         )
         data_hosts = {
             name: tuple(it.peer for it in replicas if it.is_running and it.record)
             for name, replicas in self._sole_data.items()
         }
-        return ComposeProject(self._name, tuple(self.services), failures, causes, self._is_stopped, data_hosts)
+        return ComposeProject(
+            self._name, tuple(self.services), failures, causes, roots | symptoms, self._is_stopped, data_hosts
+        )
 
     def _own_replicas(self, replicas: Replicas) -> Replicas:
         """Return the containers that belong to the project, with the outcomes that their hosts remember."""
@@ -154,12 +160,12 @@ class _Judge:
         members = {name: tuple(it for it in own if it.record) for name, own in sorted(self._replicas.items())}
         return [ComposeService(self._name, name, own) for name, own in members.items() if own]
 
-    def _missing_dependencies(self, domain: str) -> dict[str, str]:
+    def _missing_dependencies(self) -> dict[str, str]:
         """Return the dependencies without a container that no placement accounts for, with a dependent service."""
         known = [service.name for service in self.services]
         for record in self._placements.records.values():
             known += (*record.completed, *record.unpublished, *record.optional, *record.jobs)
-        missing = inferred.missing_dependencies(self._replicas, domain)
+        missing = inferred.missing_dependencies(self._replicas, self._domain)
         accounted_for = frozenset(map(str.lower, known))
         return {name: by for name, by in missing.items() if name not in accounted_for}
 
@@ -179,7 +185,7 @@ class _Judge:
     def _is_leftover(self, replica: ServiceReplica) -> bool:
         return self._declared is not None and self._placements.is_misplaced(replica.service, replica.peer)
 
-    def _root_causes(self, failing: Sequence[ComposeService]) -> Iterator[str]:
+    def _host_causes(self, failing: Sequence[ComposeService]) -> Iterator[str]:
         facts, states = self._facts, self._states
         if hosts := [peer for peer in self._without_docker if is_reached(states, peer)]:
             yield _docker_down_text(facts, hosts)
@@ -187,15 +193,22 @@ class _Judge:
         if lost := [peer for peer in lost if not is_reached(states, peer)]:
             names = listed(service.name for service in failing if any(peer in service.hosts for peer in lost))
             yield f"{hosts_text(facts, lost)}, the host of {names}, is unreachable"
-        for replica in (replica for service in failing for replica in service.replicas):
-            where = f"{replica.name} on {nickname(facts, replica.peer)}"
-            if replica.state == RESTARTING:
-                status = f" with status {replica.exit_code}" if replica.exit_code else ""
-                yield f"{where} exits{status} soon after each restart"
-            elif replica.state == STOPPED and replica.has_crashed:
-                yield f"{where} has exited with status {replica.exit_code}"
         if failing and self._is_stopped:
             yield "it has been stopped on all hosts"
+
+    def _replica_causes(self, failing: Sequence[ComposeService]) -> tuple[dict[str, str], dict[str, str]]:
+        """Return advice by cause: for replicas that fail by themselves, and for those whose dependency fails too."""
+        names = {service.name.lower() for service in failing}
+        roots, symptoms = [], []
+        for replica in (replica for service in failing for replica in service.replicas):
+            cause = replica_cause(replica, nickname(self._facts, replica.peer))
+            if cause is None:
+                continue
+            if names.isdisjoint(replica.dependencies(self._domain)):
+                roots.append(cause)
+            else:
+                symptoms.append(cause)
+        return dict(roots), dict(symptoms)
 
     def _with_sole_data(self, service: ComposeService) -> list[ServiceReplica]:
         """Return the replicas with data, unless each is meant to have its own."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import zlib
 from collections.abc import Iterator
-from dataclasses import fields, is_dataclass
+from dataclasses import fields, is_dataclass, replace
 from typing import Any
 from unittest import mock
 
@@ -110,6 +110,8 @@ CONTAINER = ContainerRecord(
 )
 LABELS = LabelsRecord(("traefik.enable",), ("true",), ("80/tcp",))
 LOCAL = LocalContainerRecord("shop-db-1", "shop", "db", ("shop_default",))
+UNSTARTED = replace(CONTAINER, state="stopped", exit_code=128, has_crashed=True, start_error="port-in-use")
+LOCAL_UNSTARTED = replace(LOCAL, state="stopped", start_error="mount", needs=("mq.weave.local.",), has_own_network=True)
 LAST_ADDRESSES = LastAddresses(("a 203.0.113.9:6783",), ("c [2001:db8::9]:6783",))
 JOINED = JoinedRecord("shop_default", "10.61.220.16/22", True, "")
 GAME = ServiceRecord(
@@ -173,6 +175,8 @@ def main() -> None:
         put(container_key("c7"), CONTAINER),
         put(labels_key("c7"), LABELS),
         put(local_container_key("c8"), LOCAL),
+        put(container_key("c9"), UNSTARTED),
+        put(local_container_key("ca"), LOCAL_UNSTARTED),
         put(project_key("shop"), PROJECT),
         put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
@@ -213,6 +217,8 @@ def kinds_of(message: Message) -> Iterator[str]:
                     yield f"Deltas with {fact.kind}"
                     if b"network_kind" in (fact.body or b""):
                         yield f"Deltas with {fact.kind} on a named network"
+                    if b"start_error" in (fact.body or b""):
+                        yield f"Deltas with {fact.kind} after a failed start"
 
 
 def plain(value: object) -> Any:  # any JSON value

@@ -189,3 +189,35 @@ def test_only_bridges_of_a_running_container_are_listed(is_running: bool) -> Non
     networks = {"back": Network("back", is_bridge=True), "macvlan": Network("macvlan"), **WEAVE}
     inspected = container({"Running": is_running}, {"NetworkSettings": {"Networks": dict.fromkeys(networks, BRIDGE)}})
     assert DESCRIBER.describe(inspected, networks).bridges == ("back",) * is_running
+
+
+@pytest.mark.parametrize(
+    ("error", "category"),
+    [
+        ("", ""),
+        (
+            "driver failed programming external connectivity: Bind for :::80 failed: port is already allocated",
+            "port-in-use",
+        ),
+        ("Error starting userland proxy: listen tcp4 0.0.0.0:80: bind: address already in use", "port-in-use"),
+        ("failed to set up container networking: … 0.0.0.0:53/udp: address already in use", "port-in-use"),
+        ("failed to set up container networking: Address already in use", "network"),
+        ("listen tcp4 192.0.2.1:80: bind: cannot assign requested address", "host-address"),
+        ("error while mounting volume '/x': data: username=anna,password=s3cret: permission denied", "mount"),
+        ('unable to start container process: exec: "/run.sh": permission denied: unknown', "command"),
+        ('error gathering device information while adding custom device "/dev/ttyUSB0"', "device"),
+        ("failed to initialize logging driver: dial tcp 127.0.0.1:24224: connection refused", "logging"),
+        ("write /var/lib/docker/containers/c/hosts: no space left on device", "disk-full"),
+        ("unable to find user s3cret", "other"),
+    ],
+)
+def test_only_the_category_of_a_start_error_is_described(error: str, category: str) -> None:
+    description = DESCRIBER.describe(container({"Running": False, "Error": error}), {})
+    assert description.start_error == category
+    assert "s3cret" not in repr(description)
+
+
+@pytest.mark.parametrize("mode", ["shop_default", "host", "none", "container:vpn"])
+def test_only_a_container_with_its_own_interfaces_has_its_own_network(mode: str) -> None:
+    description = DESCRIBER.describe(container(more={"HostConfig": {"NetworkMode": mode}}), {})
+    assert description.has_own_network == (mode == "shop_default")

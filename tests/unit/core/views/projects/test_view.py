@@ -307,3 +307,37 @@ def test_a_container_without_room_for_its_fact_is_not_missing(
         shop.start(shop.home, service, "bridge:shop_private")
     assert shop.verdict() == HEALTHY
     assert [service.name for service in shop.project().services] == ["db", "hub", "web"], "hub has displaced the other"
+
+
+@pytest.mark.parametrize("network", ["shop_default", "bridge:shop_private"])
+def test_the_status_of_a_crash_loop_is_known_also_between_two_crashes(shop: PlacedShop, network: str) -> None:
+    shop.declare(words="home=db vps=")
+    db = shop.start(shop.home, "db", network)
+    db.change(state="stopped", is_restarting=True, restart_count=5, exit_code=3)
+    db.change(state="ready", is_restarting=False, exit_code=0)
+    assert shop.project().causes[0] == "shop-db-1 on home exits with status 3 soon after each restart"
+    shop.wait(45)
+    assert shop.project().services[0].replicas[0].exit_code == 0
+
+
+@pytest.mark.parametrize("network", ["shop_default", "bridge:shop_private"])
+@pytest.mark.parametrize(
+    ("category", "reason"), [("mount", ", because a volume or path cannot be mounted"), ("of a later version", "")]
+)
+def test_a_failed_start_of_a_further_replica_names_the_command_that_shows_the_error(
+    shop: PlacedShop, network: str, category: str, reason: str
+) -> None:
+    shop.whole(words="home=db,web vps=web")
+    web = shop.start(shop.home, "web", network)
+    shop.stop(web)
+    web.change(exit_code=128, start_error=category)
+    text = shop.problems()["service-stopped"]
+    assert f"has web stopped on home, where it has failed to start{reason};" in text
+    assert "'docker inspect -f {{.State.Error}} shop-web-1' there" in text
+
+
+def test_a_client_that_crashes_without_its_database_is_not_the_first_cause(shop: PlacedShop) -> None:
+    db, web = shop.whole()
+    shop.stop(db)
+    web.change(depends_on=("db",), restart_count=5)
+    assert shop.project().causes[0] == "the Compose project shop has db stopped on home"
