@@ -6,7 +6,7 @@ import pytest
 
 from adapters.agent.http.status_text import dns_text
 from core.dns.placed_names import PlacedNames
-from core.events import PolicyExplain, RemovePeers
+from core.events import NameLookup, PolicyExplain, RemovePeers
 from core.types import Instant
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
@@ -85,3 +85,14 @@ def test_a_revocation_alone_ends_the_placed_names_of_a_host(shop: PlacedShop) ->
     context.excluded = (home,)
     assert placed.refresh() == [home]
     assert not placed.includes(home, "shop", "db")
+
+
+def test_a_lookup_for_a_project_prints_what_its_containers_resolve(shop: PlacedShop) -> None:
+    db, _ = shop.whole()
+    shop.disconnect()
+    assert shop.vps.command(NameLookup("db", project="shop")) == db.addresses["shop_default"]
+    assert shop.vps.command(NameLookup("db.shop_default")) == db.addresses["shop_default"]
+    assert shop.vps.command(NameLookup("db", project="blog")) == ""
+    assert shop.vps.command(NameLookup("db", only_ready=True, project="shop")) == "", "--wait keeps waiting"
+    replica = shop.start(shop.vps, "db", state="unhealthy")
+    assert shop.vps.command(NameLookup("db", project="shop")) == replica.addresses["shop_default"]
