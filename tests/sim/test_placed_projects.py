@@ -149,3 +149,18 @@ def test_a_placement_on_a_retired_host_violates_no_invariant(
     assert all(network.perform(*(PlaceProject(host, database, web) for host in (A, B)), Retire(C, with_reset)))
     network.wait(70_000)
     assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts[:C]])) == []
+
+
+def test_an_agents_restart_is_no_outage_on_any_host(network: SimulatedNetwork) -> None:
+    for action, observers in ((Kill(A), (B, C)), (Start(A), (A, B, C))):
+        assert network.perform(action) == [True]
+        for _ in range(100):
+            network.wait(250)
+            assert not any(failing(network, host) for host in observers)
+
+
+@pytest.mark.parametrize(("fault", "limit_ms"), [(CutPower(A), 10_000), (Split((A,)), 10_000), (Kill(A), 62_000)])
+def test_a_lost_host_is_an_outage_once_it_has_no_route(network: SimulatedNetwork, fault: object, limit_ms: int) -> None:
+    assert network.perform(fault) == [True]
+    network.wait(limit_ms)
+    assert failing(network, B) == failing(network, C) == [JOB, DATABASE]

@@ -22,7 +22,7 @@ from core.views.containers import (
 )
 
 HostStates = Mapping[PeerName, str]
-"""From `core.views.containers.host_states`."""
+"""From `core.views.containers.routed_states`."""
 
 
 class ServiceReplica(NamedTuple):

@@ -21,7 +21,7 @@ from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.container_findings import hosts_text, listed, nickname
-from core.views.containers import COMPLETED, THIS_HOST, host_states, waiting_holders
+from core.views.containers import COMPLETED, THIS_HOST, host_states, routed_states, waiting_holders
 from core.views.projects import inferred
 from core.views.projects.causes import replica_cause
 from core.views.projects.declared_project import CHECK, DeclaredProject, with_outcome
@@ -42,7 +42,7 @@ from core.views.status import Status
 
 def project_view(status: Status, facts: FactIndex) -> Projects:
     """Return all projects. O(containers)."""
-    states = host_states(status, facts)
+    states = routed_states(status, host_states(status, facts))
     hosts = sorted(states, key=lambda peer: not is_reached(states, peer))
     records = project_records(facts, states)
     replicas = list(service_replicas(facts, states, waiting_holders(status)))
