@@ -61,21 +61,25 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
             projects[name] = judge.project(found)
             problems += found
     problems += inferred.local_bridges(facts, states, replicas, declared_networks)
-    return Projects(projects, [*_without_docker(facts, states, projects), *problems])
+    broken_exports = {it.name: it.affected_projects for it in status.services if it.affected_projects}
+    return Projects(projects, [*_without_docker(facts, states, projects), *problems], broken_exports)
 
 
 def problems_by_project(
     projects: Projects, problems: Sequence[ReportedProblem], me: PeerName
 ) -> dict[str, list[ReportedProblem]]:
-    """Return those of all problems that are about each project, or its services, containers, networks or hosts."""
-    positions: dict[str, list[int]] = {}
-    for position, problem in enumerate(problems):
-        is_about_host = problem.kind in (Problem.PEER_UNREACHABLE, Problem.DOCKER_DOWN)
-        positions.setdefault(problem.peer or me if is_about_host else problem.subject, []).append(position)
-    by_project = {}
-    for name, project in projects.by_name.items():
-        own = {position for subject in _subjects(project) if subject in positions for position in positions[subject]}
-        by_project[name] = [problems[position] for position in sorted(own)]
+    """Return the problems of each project, and those of its services, containers, networks, exports and hosts."""
+    by_subject = _projects_by_subject(projects) if problems else {}
+    by_project: dict[str, list[ReportedProblem]] = {name: [] for name in projects.by_name}
+    for problem in problems:
+        if problem.kind == Problem.SERVICE:
+            names = [name for name in projects.broken_exports.get(problem.subject, ()) if name in by_project]
+        elif problem.kind in (Problem.PEER_UNREACHABLE, Problem.DOCKER_DOWN):
+            names = by_subject.get(problem.peer or me, [])
+        else:
+            names = by_subject.get(problem.subject, [])
+        for name in names:
+            by_project[name].append(problem)
     return by_project
 
 
@@ -228,13 +232,17 @@ class _Judge:
         return len(peers) > 1 and self._placements.are_separate(peers)
 
 
-def _subjects(project: ComposeProject) -> list[str]:
-    """Return the names under which a problem concerns a project."""
-    subjects = [project.name]
-    for service in project.services:
-        containers = [replica.name for replica in service.replicas]
-        subjects += (f"{project.name}/{service.name}", *containers, *service.networks, *service.hosts)
-    return subjects
+def _projects_by_subject(projects: Projects) -> dict[str, list[str]]:
+    """Return the projects that a problem concerns, by its subject."""
+    by_subject: dict[str, list[str]] = {}
+    for name, project in projects.by_name.items():
+        subjects = [name]
+        for service in project.services:
+            containers = [replica.name for replica in service.replicas]
+            subjects += (f"{name}/{service.name}", *containers, *service.networks, *service.hosts)
+        for subject in dict.fromkeys(subjects):
+            by_subject.setdefault(subject, []).append(name)
+    return by_subject
 
 
 def _projects_by_service(by_project: Mapping[str, Replicas]) -> dict[str, OrderedSet[str]]:
