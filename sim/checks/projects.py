@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from core.containers.declared import project_records
-from core.containers.description import STOPPED, Declaration
+from core.containers.description import Declaration
 from core.containers.index import by_holder
 from core.dns.records import is_in_network, zone_key
 from core.facts.keys import peer_key, read_retired_key
@@ -130,9 +130,6 @@ class _World:
         if len(set(self._agreed.placement)) > sum(len(self._placed(name)) for name in SERVICES):
             # A service is placed on a host that is gone.
             return False
-        for host, it in self._containers:
-            if it.service != JOB and it.state == STOPPED and host in self._placed(it.service):
-                return False
         if self._running(JOB):
             is_alone = sum(it.service == JOB and host in self._placed(JOB) for host, it in self._containers) == 1
             return False if self._running(JOB) != self._placed(JOB) else is_alone or None

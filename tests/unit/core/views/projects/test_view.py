@@ -341,3 +341,19 @@ def test_a_client_that_crashes_without_its_database_is_not_the_first_cause(shop:
     shop.stop(db)
     web.change(depends_on=("db",), restart_count=5)
     assert shop.project().causes[0] == "the Compose project shop has db stopped on home"
+
+
+def test_a_replica_that_is_stopped_beside_its_successor_is_no_warning_unless_it_has_crashed(shop: PlacedShop) -> None:
+    _, old = shop.whole()
+    new = shop.run(shop.vps, "shop-web-2", exit_code=0)
+    shop.stop(old)
+    assert shop.verdict() == HEALTHY
+    shop.run(shop.vps, "shop-web-3", exit_code=0)
+    new.stop(exit_code=1)
+    assert shop.verdict() == ([], ["service-stopped"])
+
+
+def test_a_replica_on_another_host_does_not_replace_a_stopped_one(shop: PlacedShop) -> None:
+    shop.whole(words="home=db,web vps=web")
+    shop.stop(shop.start(shop.home, "web"))
+    assert shop.verdict() == ([], ["service-stopped"])
