@@ -16,6 +16,7 @@ change affects are recomputed.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import chain
 from typing import TypeGuard
 
 from core.component import Component
@@ -70,6 +71,7 @@ class Zone(Component):
         self._changed: OrderedSet[str] = OrderedSet()
         self._described: dict[str, tuple[NameStatus, ...]] = {}
         """The status of names that have not changed since the last request. Monitoring polls every few seconds."""
+        self._status: tuple[NameStatus, ...] | None = None
         self.reached: Collection[PeerName] = ()
         """The peers that frames reached at the last call of `facts_changed`."""
         self.connected: frozenset[PeerName] = frozenset()
@@ -135,11 +137,13 @@ class Zone(Component):
             self._send_changes()
 
     def describe(self) -> tuple[NameStatus, ...]:
-        """Return all addresses of all names, by name, host, container and address. O(names)."""
-        for key in self._by_name:
-            if key not in self._described:
-                self._described[key] = self._describe(key)
-        return tuple(entry for key in sorted(self._by_name) for entry in self._described[key])
+        """Return all addresses of all names, by name, host, container and address. O(names) after a change."""
+        if self._status is None:
+            for key in self._by_name:
+                if key not in self._described:
+                    self._described[key] = self._describe(key)
+            self._status = tuple(chain.from_iterable([self._described[key] for key in sorted(self._by_name)]))
+        return self._status
 
     def _describe(self, key: str) -> tuple[NameStatus, ...]:
         return tuple(
@@ -205,6 +209,7 @@ class Zone(Component):
         updates = []
         for key in sorted(self._changed):
             self._described.pop(key, None)
+            self._status = None
             answers = self._answers(key)
             if answers == self._served.get(key, NameAnswers(key)):
                 continue
