@@ -51,9 +51,9 @@ class Relays(Component):
         """For each network, the containers whose relays depend on its members."""
         self._pushed: dict[str, RelaySettings | None] = {}
 
-    def settings_of(self, holder: str) -> RelaySettings | None:
-        """Return the settings of a local endpoint's relay; None if it has none."""
-        return self._pushed.get(holder)
+    def settings(self) -> dict[str, RelaySettings]:
+        """Return the settings of each local endpoint that has a relay."""
+        return self._pushed.copy()
 
     def facts_changed(self) -> None:
         """Push the changes. O(members of the changed containers' networks), for each relay that depends on them."""

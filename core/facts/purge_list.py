@@ -44,6 +44,12 @@ class PurgeList:
     def __bool__(self) -> bool:
         return bool(self._positions)
 
+    def copy(self) -> PurgeList:
+        """Return a list with the same entries."""
+        other = PurgeList(Store())
+        other._positions = self._positions.copy()
+        return other
+
     def add(self, facts: Iterable[Fact]) -> list[PeerName]:
         """Add the parts among some facts; return the peers whose entries are new or have advanced."""
         advanced = []

@@ -89,10 +89,10 @@ class Claims:
         return next(iter(own), None) or next(free, None)
 
     def current(self) -> list[Claim]:
-        """Return the claims that count. O(claims)."""
+        """Return the claims that count, in no particular order. O(claims)."""
         ignored = self._ignored() if self._by_network else None
         claims = (claim for claims in self._by_fact.values() for claim in claims)
-        return [] if ignored is None else sorted(claim for claim in claims if claim.peer not in ignored)
+        return [] if ignored is None else [claim for claim in claims if claim.peer not in ignored]
 
     def _ignored(self) -> Collection[PeerName]:
         context = self._context

@@ -27,6 +27,7 @@ def conflicts(context: Context, claims: Sequence[Claim]) -> Iterator[ReportedPro
     """Yield all conflicts among the claims that count. O(claims and containers)."""
     if not claims:
         return
+    claims = sorted(claims)
     names = _Names(by_holder(context.facts), PeerLabels(context))
     named = [claim for claim in claims if claim.network]
     for subnet, members in _grouped(named, lambda claim: claim.cidr.subnet).items():

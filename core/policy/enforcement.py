@@ -36,7 +36,7 @@ from core.policy.external_egress import outside_rules
 from core.policy.forwarding import may_forward, requests_forwarding
 from core.policy.model import Policy
 from core.policy.registry import PolicyId, PolicyRegistry
-from core.policy.status import PolicyStatus, describe
+from core.policy.status import PolicyState
 from core.types import RequestId, address_text, cidr_of
 
 REPORT_TIMER = "policy/report"
@@ -172,9 +172,9 @@ class Enforcement(Component):
             case PolicyDropsExplain(drops):
                 self._context.emit(Answer(request, Ok(drops_text(self._context, self.tables, drops))))
 
-    def describe(self) -> PolicyStatus | None:
-        """Return the status for people and scripts; None if there is no policy. O(policies and containers here)."""
-        return describe(self._context, self.registry, self.tables, self.problem) if self.registry.known else None
+    def snapshot(self) -> PolicyState:
+        """Return a copy of the state for views."""
+        return PolicyState(self.registry.known.copy(), self.registry.digest, self.tables.snapshot(), self.problem)
 
     def timer(self, name: str) -> None:
         """Publish the digest of the policies that this host enforces."""

@@ -6,29 +6,23 @@ the path to each, and `core.policy.explain` the policies. The first word of the 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from core.containers.description import READY
-from core.containers.relay_settings import Relays
-from core.context import Context
 from core.defaults import DOCKER_NETWORK
 from core.dns.queriers import Querier, RelayClient
 from core.dns.resolution import Resolution, Rule
 from core.dns.served_names import ServedNames
-from core.dns.zone import Zone
-from core.effects import Answer, Ok
-from core.events import PolicyExplain
+from core.effects import Ok, Refusal
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
 from core.policy.bypass import network_text, network_towards, remedy
-from core.policy.enforcement import Enforcement
 from core.policy.explain import AmbiguousTarget, parse_port, policy_verdict
-from core.types import Address, Cidr, Instant, PeerName, RequestId, address_of, address_text, is_v4
+from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
 from core.views.container_findings import listed
 from core.views.containers import container_state, host_states
-from core.views.projects.view import project_view
-from core.views.status import Status
+from core.views.snapshot import Snapshot
 from core.views.why.known_containers import KnownContainer, known_containers
 from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
 
@@ -43,45 +37,45 @@ RULE_TEXTS = {
 }
 
 
-@dataclass(frozen=True, slots=True)
+def explain_connection(snapshot: Snapshot, source: str, target: str, port: str) -> Ok | Refusal:
+    """Return the explanation, or what is wrong with the arguments. O(all facts)."""
+    try:
+        lines = ConnectionExplainer(snapshot).lines(source, target, port)
+    except AmbiguousTarget as error:
+        return Refusal(_printable(str(error)))
+    return Ok("\n  ".join(map(_printable, lines)) + "\n")
+
+
 class ConnectionExplainer:
-    """The components of a replica that decide whether one container reaches another."""
+    """The containers and hosts of a snapshot, for any number of queries. O(all facts) to create."""
 
-    context: Context
-    zone: Zone
-    relays: Relays
-    policy: Enforcement
-    describe: Callable[[Instant], Status]
+    def __init__(self, snapshot: Snapshot) -> None:
+        self.snapshot = snapshot
+        self.hosts, self.labels = host_states(snapshot.status, snapshot.facts), PeerLabels(snapshot.context)
+        self.containers = known_containers(snapshot.context)
+        # An address means its owner, not a sidecar, and preferably a local one.
+        owners = (it for it in reversed(self.containers) if it.record is None or it.record.holders)
+        self.owners = {cidr.address: it for it in owners for cidr in it.interfaces}
 
-    def perform(self, request: RequestId, command: PolicyExplain) -> None:
-        """Respond with the explanation. O(all facts)."""
-        try:
-            lines = _Connection(self, command).lines()
-        except AmbiguousTarget as error:
-            self.context.refuse(request, _printable(str(error)))
-        else:
-            # Nothing was written, so the response does not wait for the disk.
-            self.context.emit(Answer(request, Ok("\n  ".join(map(_printable, lines)) + "\n")))
+    def lines(self, source: str, target: str, port: str) -> list[str]:
+        """Return the verdict, both ends, and the details. Raises: AmbiguousTarget."""
+        return _Connection(self, source, target, port).lines()
 
 
 class _Connection:
-    """One request. Every method may raise `AmbiguousTarget`."""
+    """One query. Every method may raise `AmbiguousTarget`."""
 
-    def __init__(self, replica: ConnectionExplainer, command: PolicyExplain) -> None:
-        self._port = parse_port(command.port)
-        self._replica, self._command, self._context = replica, command, replica.context
-        self._status = replica.describe(self._context.at)
-        self._hosts, self._labels = host_states(self._status, self._context.facts), PeerLabels(self._context)
-        self._containers = known_containers(self._context)
-        # An address means its owner, not a sidecar, and preferably a local one.
-        owners = (it for it in reversed(self._containers) if it.record is None or it.record.holders)
-        self._owners = {cidr.address: it for it in owners for cidr in it.interfaces}
-        self._sources = self._find_sources(command.source)
+    def __init__(self, network: ConnectionExplainer, source: str, target: str, port: str) -> None:
+        self._source_name, self._target_name, self._port = source, target, parse_port(port)
+        self._snapshot, self._context = network.snapshot, network.snapshot.context
+        self._hosts, self._labels = network.hosts, network.labels
+        self._containers, self._owners = network.containers, network.owners
+        self._sources = self._find_sources(source)
         self._source = self._sources[0]
 
     def lines(self) -> list[str]:
         """Return the verdict, both ends, and the details."""
-        source, name = self._source, self._command.target
+        source, name = self._source, self._target_name
         address = _address(name)
         resolution = self._resolve(name) if address is None else None
         targets = self._at([address]) if address is not None else self._find_targets(name, resolution)
@@ -94,7 +88,7 @@ class _Connection:
         resolution = resolution if source.peer and self._context.config.dns else None
         paths = [Path(source, target, name, resolution, self._hosts, self._labels) for target in targets]
         if obstacle := first_obstacle(paths) if paths else self._without_container(name, resolution):
-            return [f"{obstacle.verdict}: {self._command.source} to {name}", *ends, obstacle.cause, obstacle.remedy]
+            return [f"{obstacle.verdict}: {self._source_name} to {name}", *ends, obstacle.cause, obstacle.remedy]
         is_allowed, (headline, *details) = min(map(self._verdict, paths), key=lambda verdict: verdict[0])
         return [headline, *ends, *details, *(self._conclusion(paths) if is_allowed else ())]
 
@@ -156,14 +150,14 @@ class _Connection:
         )
         # A sidecar sends its queries to its owner's relay.
         owner = next((self._owners.get(cidr.address, source) for cidr in source.interfaces), source)
-        served = ServedNames(self._context.config, self._replica.zone.served, neighbours)
+        served = ServedNames(self._context.config, self._snapshot.served_names, neighbours)
         resolution = served.resolve(name, Querier(self._client(owner)))
         return resolution if source.interfaces else Resolution(Rule.NOT_ON_NETWORKS)
 
     def _client(self, container: KnownContainer) -> RelayClient:
         """Return a container as its DNS server sees it. Only its own host knows its private names."""
         endpoints = container.endpoints
-        if settings := next(filter(None, map(self._replica.relays.settings_of, endpoints)), None):
+        if settings := next(filter(None, map(self._snapshot.relays.get, endpoints)), None):
             return RelayClient.of(settings)
         named = tuple(network for network in container.networks if network not in ("", DOCKER_NETWORK))
         name, cidrs = container.name.lower() if endpoints else "", tuple(map(str, container.interfaces))
@@ -174,7 +168,7 @@ class _Connection:
         if resolution is not None and resolution.rule is Rule.PRIVATE:
             cause = f"{name} is a stopped container that is linked to {source.name}, or shares a local network with it"
             return Obstacle(cause, f"on {self._labels.of(source.peer)}, find it with 'docker ps -a', and start it")
-        if any(service.name == name for service in self._status.services):
+        if any(service.name == name for service in self._snapshot.status.services):
             return Obstacle(f"the service {name} does not resolve for {source.name}", "see 'weave service ls'")
         if not source.project:
             raise _not_found(name, "")
@@ -186,23 +180,21 @@ class _Connection:
 
     def _verdict(self, path: Path) -> tuple[bool, list[str]]:
         """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
-        source, target, policy = path.source, path.target, self._replica.policy
+        source, target, policy = path.source, path.target, self._snapshot.policy
         network = path.bridge or (source.record and network_towards(source.record, path.addresses()[1]))
         route = []
         if network:
             route.append(f"{source.name} sends it through {network_text(network)}, where policies do not apply")
-        if not policy.is_active:
+        if not policy.tables.policies:
             return True, ["allowed: there is no network policy", *route]
         if route:
             advice = [remedy([source.record])] if source.record else []
             return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", *route, *advice]
-        return policy_verdict(
-            self._context, policy.registry, policy.tables, (*path.addresses(), self._port), target.record
-        )
+        return policy_verdict(self._context, policy, policy.tables, (*path.addresses(), self._port), target.record)
 
     def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
         """Yield what can still be wrong with an allowed connection."""
-        source, name = self._source, self._command.target
+        source, name = self._source, self._target_name
         targets = [path.target for path in paths if path.target.peer]
         yield from self._name_notes(paths[0])
         if source.project and (
@@ -210,7 +202,7 @@ class _Connection:
         ):
             yield f"the target belongs to the Compose project {others}, not to {source.project}"
         services = {f"{it.project}/{it.service}" for it in targets}
-        for problem in project_view(self._status, self._context.facts).problems:
+        for problem in self._snapshot.projects.problems:
             if problem.kind == Problem.VOLUME_SPLIT and problem.subject in services:
                 yield from (problem.result, problem.advice)
         if note := next(filter(None, map(readiness_note, paths)), ""):
@@ -230,7 +222,7 @@ class _Connection:
         if source.peer != self._context.me:
             if source.bridges:
                 yield f"names on the source's bridges take precedence, and only {host} knows them"
-        elif source.endpoints and not any(map(self._replica.relays.settings_of, source.endpoints)):
+        elif source.endpoints and not any(map(self._snapshot.relays.get, source.endpoints)):
             yield f"{source.name} has no DNS relay: unless it uses our DNS server, it resolves only names on {host}"
 
     def _title(self, container: KnownContainer) -> str:

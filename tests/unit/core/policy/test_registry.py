@@ -16,6 +16,7 @@ from core.facts.keys import policy_key
 from core.facts.record_register import REVISION_MAX
 from core.facts.types import PolicyRecord, gone, put
 from core.policy import registry
+from core.types import Instant
 from tests.unit.core.playbook import ME
 from tests.unit.core.policy.enforcing_host import CLOSED, ClusterHost
 from tests.unit.core.policy.policy_host import OTHER, WEB_FROM_API, PolicyHost, policy
@@ -111,7 +112,7 @@ def test_policies_with_the_same_name_coexist_in_two_clusters() -> None:
     assert host.own_policies()["policy/default/closed"].document
     host.attach_with_labels("c2", "app=a")
     assert not host.allows_ingress("c2", "10.32.0.99", 80)
-    status = host.book.replica.policy.describe()
+    status = host.book.replica.describe(Instant(0, 0)).policy
     assert [(entry.name, entry.author, entry.containers > 0) for entry in status.policies] == [
         ("default/closed", "kubernetes a", True),
         ("default/closed", "kubernetes b", False),

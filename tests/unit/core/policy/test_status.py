@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from core.types import Instant
 from tests.unit.core.policy.enforcing_host import CLOSED
 from tests.unit.core.policy.policy_host import WEB_FROM_API, PolicyHost
 
@@ -12,7 +13,7 @@ def test_status_reports_how_many_hosts_enforce_the_current_policies():
     host.apply_policies(WEB_FROM_API)
 
     def counts() -> tuple[int, int, int]:
-        status = host.book.replica.policy.describe()
+        status = host.book.replica.describe(Instant(0, 0)).policy
         return status.enforcing, status.hosts, status.policies[0].containers
 
     assert counts() == (0, 1, 1)
