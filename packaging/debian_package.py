@@ -20,8 +20,14 @@ import rootfs
 import wheels
 from architectures import Architecture, native
 
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04."""
+PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
+"""The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04, and the newest release."""
+NOT_COMPILED = (("frozenlist", "3.15"),)
+"""The packages that have no compiled wheel for a Python version, and fall back to their Python implementation there.
+
+The wheels for the other versions contain that code. The pure wheel must stay out of the cache, where it would match all
+versions, so that a second build would differ from the first.
+"""
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
@@ -89,7 +95,8 @@ def fill(tree: Path, cache: Path, architecture: Architecture) -> None:
     dependencies = rootfs.python_versions()
     wheels.remove_other_versions(dependencies, cache)
     for version in PYTHONS:
-        for wheel in wheels.download(dependencies, version, architecture, cache):
+        wanted = {name: pin for name, pin in dependencies.items() if (name, version) not in NOT_COMPILED}
+        for wheel in wheels.download(wanted, version, architecture, cache):
             wheels.unpack(wheel, site)
         (tree / HOME / "lib" / f"python{version}").symlink_to("python3")
     _check_versions(site)
@@ -129,12 +136,12 @@ def _md5sums(tree: Path) -> str:
 
 
 def _check_versions(site: Path) -> None:
-    """Check that each extension module exists for every Python version."""
+    """Check that each extension module exists for every Python version, except for `NOT_COMPILED`."""
     tags = [f".cpython-{version.replace('.', '')}-" for version in PYTHONS]
     for path in site.rglob(f"*{tags[0]}*.so"):
-        for tag in tags:
+        for version, tag in zip(PYTHONS, tags, strict=True):
             other = path.with_name(path.name.replace(tags[0], tag))
-            assert other.exists(), f"{other.relative_to(site)} is missing"
+            assert other.exists() or (path.parent.name, version) in NOT_COMPILED, f"{other} is missing"
 
 
 def _add_system_files(tree: Path) -> None:

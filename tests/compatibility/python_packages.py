@@ -1,4 +1,4 @@
-"""Installs the oldest or newest versions of the dependencies that `pyproject.toml` allows, using the local pip.
+"""Installs the oldest or newest versions of the dependencies that `pyproject.toml` allows.
 
 weavenet itself is not installed. It runs from the checkout through `PYTHONPATH`, so that checkouts can share the cache.
 """
@@ -10,6 +10,7 @@ import sys
 import tomllib
 from pathlib import Path
 
+from tests.support import conda_forge
 from tests.support import download_cache as cache
 
 CHECKOUT = Path(__file__).parents[2]
@@ -59,11 +60,28 @@ def oldest_environment() -> Path:
     specs = (*map(oldest, requirements()), *TEST_TOOLS)
 
     def make(path: Path) -> None:
-        cache.run(sys.executable, "-m", "venv", "--without-pip", path, what=WHAT)
+        cache.run(sys.executable, "-m", "venv", path, what=WHAT)
         _install(specs, python=path / "bin" / "python")
 
     with cache.locked("python-oldest"):
         return cache.made("python-oldest", cache.key_of((sys.version, *specs)), make) / "bin" / "python"
+
+
+def newest_environment(version: str) -> Path:
+    """Return the interpreter of a virtual environment with the newest versions, on a Python from conda-forge.
+
+    Raises: UnavailableError.
+    """
+    with_gil = f"python={version}.*=*_cp{version.replace('.', '')}"
+    python = conda_forge.programs("cpython", (with_gil,)) / "python"
+    specs = (*requirements(), *TEST_TOOLS)
+
+    def make(path: Path) -> None:
+        cache.run(python, "-m", "venv", path, what=WHAT)
+        _install(specs, python=path / "bin" / "python")
+
+    with cache.locked("python-newest"):
+        return cache.newest("python-newest", (str(python), *specs), make) / "bin" / "python"
 
 
 def newest_for(version: str) -> Path:
@@ -78,9 +96,8 @@ def newest_for(version: str) -> Path:
         return cache.newest(name, specs, make)
 
 
-def _install(specs: tuple[str, ...], *options: str | Path, python: Path | None = None) -> None:
-    interpreter = () if python is None else ("--python", python)
-    pip = (sys.executable, "-m", "pip", *interpreter, "install", "--quiet", "--only-binary=:all:")
+def _install(specs: tuple[str, ...], *options: str | Path, python: str | Path = sys.executable) -> None:
+    pip = (python, "-m", "pip", "install", "--quiet", "--only-binary=:all:")
     try:
         cache.run(*pip, *options, *specs, what=WHAT)
     except cache.UnavailableError as error:

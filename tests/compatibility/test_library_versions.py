@@ -1,6 +1,6 @@
-"""Tests the oldest library versions that `pyproject.toml` allows, with the local Python.
+"""Tests the oldest allowed libraries with the local Python, and the newest libraries with the newest supported Python.
 
-`test_newest_docker.py` covers the newest versions with the newest Python. All other tests use versions in between.
+`test_newest_docker.py` covers Debian's newest Python, which may be older. All other tests use versions in between.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ import os
 import subprocess
 from pathlib import Path
 
+import debian_package
 import pytest
 
 from tests.compatibility import python_packages
@@ -17,17 +18,18 @@ from tests.compatibility.python_packages import CHECKOUT
 from tests.support.download_cache import UnavailableError
 from tests.support.marks import NEEDS_PRIVILEGES
 
-UNTESTED = "NOTHING IS TESTED WITH THE OLDEST LIBRARIES"
 TIMEOUT_S = 900
 
 
-@pytest.fixture(scope="module")
-def python() -> Path:
-    """Return the interpreter of an environment with the oldest library versions."""
+@pytest.fixture(scope="module", params=["oldest", "newest"])
+def python(request: pytest.FixtureRequest) -> Path:
+    """Return the interpreter of an environment with the oldest or the newest versions."""
     try:
-        return python_packages.oldest_environment()
+        if request.param == "oldest":
+            return python_packages.oldest_environment()
+        return python_packages.newest_environment(debian_package.PYTHONS[-1])
     except UnavailableError as error:
-        pytest.skip(f"{UNTESTED}: {error}")
+        pytest.skip(f"NOTHING IS TESTED WITH THE {request.param.upper()} VERSIONS: {error}")
 
 
 def run(python: Path, *args: str | Path, **environment: str) -> None:
@@ -40,12 +42,12 @@ def run(python: Path, *args: str | Path, **environment: str) -> None:
     assert result.returncode == 0, f"{result.stdout[-8000:]}{result.stderr[-2000:]}"
 
 
-def test_library_dependent_tests_pass_with_the_oldest_versions(python: Path) -> None:
+def test_library_dependent_tests_pass(python: Path) -> None:
     run(python, "-m", "pytest", "-p", "no:cacheprovider", *python_packages.TESTS)
 
 
 @NEEDS_PRIVILEGES
-def test_two_hosts_reach_each_other_with_the_oldest_versions(python: Path, tmp_path: Path) -> None:
+def test_two_hosts_reach_each_other(python: Path, tmp_path: Path) -> None:
     weave = tmp_path / "weave"
     weave.write_text(f'#!/bin/sh\nexec {python} -P -m adapters.command.cli "$@"\n')
     weave.chmod(0o755)
