@@ -29,10 +29,12 @@ WITH_OWN_TESTS = (
     "multicast.md",
     "partition.md",
     "reverse-proxy.md",
-    "service-recipes.md",
 )
 """Like README, these pages need further programs, and have test files of their own."""
-SECTIONS_WITH_OWN_TESTS = (("hosts.md", "Replace the server"),)
+SECTIONS_WITH_OWN_TESTS = (
+    ("hosts.md", "Replace the server"),
+    ("services.md", "Forward ports between a server and a home"),
+)
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 

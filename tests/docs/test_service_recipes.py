@@ -19,7 +19,7 @@ from tests.support import debian_root
 from tests.support.applications import applications_image
 from tests.support.docker_host import eventually
 
-PAGE = DOCS / "how-to" / "service-recipes.md"
+PAGE, SECTION = DOCS / "how-to" / "services.md", "Forward ports between a server and a home"
 NAS, PLAYERS = "192.168.1.20", 20
 GAME = """
 import signal, socket, sys
@@ -64,6 +64,8 @@ def network(tmp_path: Path) -> Iterator[HomeNetwork]:
 
 def test_recipes_work_from_behind_a_nat_through_a_move_and_reboots(network: HomeNetwork) -> None:
     for example in examples(PAGE.read_text("utf-8"), SERVER):
+        if example.section != SECTION:
+            continue
         if "service import" in example.text:
             _start_nas(network)
         if "redis-cli" in example.text:
