@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ import pytest
 from tests.chaos.hosts import Router
 from tests.docs.example_runner import DOCS
 from tests.docs.example_runner import pytestmark as pytestmark
-from tests.docs.examples import examples
+from tests.docs.examples import Example, examples
 from tests.docs.home_network import ADDRESSES, ROUTER, SERVER, HomeNetwork
 from tests.docs.machines import Shell
 from tests.docs.tutorial_reader import follow
@@ -22,11 +23,17 @@ PAGE, SECTION = DOCS / "how-to" / "hosts.md", "Replace the server"
 NEW_SERVER, HOMES = "vps2", ("home1", "home2")
 ALL_ADDRESSES = {**ADDRESSES, NEW_SERVER: "203.0.113.6"}
 NOWHERE = "203.0.113.7"
+WEB_SERVER = """
+ip netns add web; weave attach web
+weave dns-add web -h web.weave.local
+mkdir /run/www; echo at home >/run/www/index.html
+ip netns exec web busybox httpd -p 80 -h /run/www >/dev/null 2>&1
+"""
 
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[HomeNetwork]:
-    """The tutorial's hosts, without Docker, and a further server that has no agent yet."""
+    """The tutorial's hosts, without Docker but with an export, and a further server that has no agent yet."""
     with ExitStack() as stack:
         router = Router()
         stack.callback(router.power_off)
@@ -42,6 +49,8 @@ def network(tmp_path: Path) -> Iterator[HomeNetwork]:
         for name in HOMES:
             network.shells[name].run(join)
             network.shells[name].run("weave expose")
+        network.shells["home1"].run(WEB_SERVER)
+        network.shells[SERVER].run("weave service export site 8080 --to web:80")
         yield network
 
 
@@ -49,15 +58,38 @@ def _reaches(shell: Shell, address: str) -> bool:
     return shell.run(f"ping -c1 -W1 {address} >/dev/null && echo yes || echo no") == "yes"
 
 
-def test_homes_move_to_the_new_server_and_find_it_again_without_its_target(network: HomeNetwork) -> None:
-    shells = network.shells
-    for example in examples(PAGE.read_text("utf-8"), SERVER):
-        if example.section == SECTION:
-            follow(example, network, PAGE)
+def _recipe() -> list[Example]:
+    return [example for example in examples(PAGE.read_text("utf-8"), SERVER) if example.section == SECTION]
+
+
+def _check_new_server(shells: dict[str, Shell]) -> None:
+    """Check that it serves the export, that all hosts reach it, and that none has a warning."""
+    fetch = f"curl -s -m 2 --noproxy '*' http://{ALL_ADDRESSES[NEW_SERVER]}:8080/ || :"
+    eventually(lambda: shells["home2"].run(fetch) == "at home", "the export on the new server")
     server = shells[NEW_SERVER].run("weave expose")
     for name in (*HOMES, NEW_SERVER):
         eventually(lambda name=name: _reaches(shells[name], server), f"traffic from {name}")
         eventually(lambda name=name: "Warning" not in shells[name].run("weave status"), f"no warning on {name}")
+
+
+def test_a_locked_network_admits_the_new_server_and_revokes_the_old_one(network: HomeNetwork) -> None:
+    home = network.shells["home1"]
+    eventually(lambda: "(home2)" in home.run("weave status peers"), "all members on home1")
+    home.run("weave lock")
+    words = home.run("weave invite 2>/dev/null").split()
+    invitation = words[words.index("--join") + 1]
+    for example in _recipe():
+        follow(replace(example, text=example.text.replace("TOKEN", invitation)), network, PAGE)
+        if "weave reset" in example.text:
+            assert "Revoked the key" in home.run(f"weave revoke {SERVER}")
+    _check_new_server(network.shells)
+
+
+def test_homes_move_to_the_new_server_and_find_it_again_without_its_target(network: HomeNetwork) -> None:
+    shells = network.shells
+    for example in _recipe():
+        follow(example, network, PAGE)
+    _check_new_server(shells)
 
     # The only target of the relaunched host leads nowhere, and the other host at home is down.
     shells["home2"].run("weave stop")
