@@ -1,6 +1,6 @@
 """Advises `weave rmpeer` and `weave revoke` on how a removed host can return to a locked network.
 
-A removed host is forgotten after a day, together with its key, and can then no longer be revoked. It still has the
+A removed host is purged after a day, together with its key, and can then no longer be revoked. It still has the
 invitation with which it joined, and any member admits it again while that is valid.
 """
 
@@ -30,16 +30,16 @@ def advice_for_removed(context: Context, access: AccessList, peer: PeerName) -> 
     if not saved:
         return text
     return (
-        f"{text} Once it is forgotten, it can no longer be revoked, but it can rejoin with its saved invitation until "
+        f"{text} Once it is purged, it can no longer be revoked, but it can rejoin with its saved invitation until "
         f"you run {_cancel_commands(saved)}."
     )
 
 
 def advice_for_unknown(context: Context, access: AccessList) -> str:
-    """Return what to do about a name that may be that of a forgotten host; empty unless the network is locked."""
+    """Return what to do about a name that may be that of a purged host; empty unless the network is locked."""
     if not access.is_locked:
         return ""
-    text = "A host that was removed and forgotten cannot be revoked"
+    text = "A host that was removed and purged cannot be revoked"
     # A single-use invitation admits the same host again.
     usable = [
         item
