@@ -114,6 +114,7 @@ TARGETS = {
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_compose.py",
         "tests/docs/test_multicast.py",
+        "tests/docs/test_replace_server.py::test_a_locked_network",
         "tests/docs/test_service_recipes.py",
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/sim/test_dask_cluster.py",
