@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY
+from core.health.diagnostic import ReportedProblem
 from core.views.container_findings import listed
-from core.views.projects.types import Projects
-from core.views.projects.view import project_view
+from core.views.problem_list import all_problems
+from core.views.projects.types import ComposeProject, Projects
+from core.views.projects.view import problems_by_project, project_view
+from core.views.why.dependencies import Dependencies, check_dependencies
 from core.views.why.docker_containers import shown_state
 from core.views.why.evidence import Evidence, Step
 from core.views.why.known_containers import KnownContainer, known_containers
+
+ONLY_ORDER = "If 'depends_on' only orders their start, nothing is wrong"
 
 
 def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tuple[Step, ...]]]:
@@ -19,15 +24,18 @@ def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tup
     for item in containers:
         if not item.interfaces and (item.is_called(what) or what == item.service):
             yield "container", f"container {_summary(evidence, item)}", ()
-    context = evidence.past.context
     if any(item.project for item in containers):
-        projects = project_view(evidence.past.describe(), context.facts)
+        projects, problems = _assess(evidence)
         for service in (service for service in projects.services if service.name == what and service.missing_on):
             hosts = listed(map(evidence.of, service.missing_on))
-            steps = _problem_steps(projects, service.project)
+            steps = _advised({problem.result: problem.advice for problem in problems[service.project]})
             yield "container", f"{what} of the Compose project {service.project} is missing on {hosts}", steps
         if members := [item for item in containers if item.project == what]:
-            yield "project", *_project(evidence, projects, what, members)
+            headline, steps = _with_members(evidence, f"the Compose project {what}", members)
+            if project := projects.by_name.get(what):
+                verdict, findings = _diagnose(evidence, project, problems[what])
+                headline, steps = verdict or f"{headline}; no problem was found", (*findings, *steps)
+            yield "project", headline, steps
     if members := [item for item in containers if what in (*item.docker_networks, *item.bridges)]:
         subnets = listed(str(cidr.subnet) for it in members for cidr, name in it.interfaces.items() if name == what)
         yield "network", *_with_members(evidence, f"the network {what}" + (subnets and f" ({subnets})"), members)
@@ -39,26 +47,71 @@ def project_and_network_names(evidence: Evidence) -> tuple[str, ...]:
     return tuple(dict.fromkeys(name for item in containers for name in (item.project, *item.docker_networks) if name))
 
 
-def _project(
-    evidence: Evidence, projects: Projects, name: str, members: Sequence[KnownContainer]
+def _assess(evidence: Evidence) -> tuple[Projects, Mapping[str, Sequence[ReportedProblem]]]:
+    """Return the projects, and the problems of each. For the present, these are what `/healthz` reports."""
+    if snapshot := evidence.agent.snapshot:
+        projects, problems = snapshot.projects, snapshot.problems
+    else:
+        status, facts = evidence.past.describe(), evidence.past.context.facts
+        projects = project_view(status, facts)
+        problems = all_problems(status, facts, projects=projects)
+    return projects, problems_by_project(projects, problems, evidence.me)
+
+
+def _diagnose(
+    evidence: Evidence, project: ComposeProject, problems: Sequence[ReportedProblem]
 ) -> tuple[str, tuple[Step, ...]]:
-    """The headline names the most fundamental cause, if anything is wrong."""
-    headline, containers = _with_members(evidence, f"the Compose project {name}", members)
-    project = projects.by_name.get(name)
-    if project is None or not project.causes:
-        return headline, containers
-    first = project.causes[0].replace(f"the Compose project {name}", "it", 1)
-    problems = _problem_steps(projects, name)
-    further = (Step(cause, is_main=True) for cause in project.causes[1:] if cause not in (it.text for it in problems))
-    verdict = "is down" if project.failures else "has a problem"
-    return f"the Compose project {name} {verdict}: {first}", (*further, *problems, *containers)
-
-
-def _problem_steps(projects: Projects, name: str) -> tuple[Step, ...]:
-    problems = (problem for problem in projects.problems if problem.subject.partition("/")[0] == name)
-    return tuple(
-        step for it in problems for step in (Step(it.result, is_main=True), Step(it.advice, depth=1, is_main=True))
+    """Return a headline with the most fundamental cause, which is empty if there is none, and the steps."""
+    snapshot, subject = evidence.agent.snapshot, f"the Compose project {project.name}"
+    dependencies = (
+        check_dependencies(snapshot, project) if snapshot else Dependencies(unchecked=["any service to another"])
     )
+    blocked = {
+        f"connections from {title} fail: {obstacle.cause}": f"{obstacle.remedy}. {ONLY_ORDER}"
+        for title, obstacle in dependencies.blocked.items()
+    }
+    reported = {problem.result: problem.advice for problem in problems}
+    causes = {cause: project.advice.get(cause, "") for cause in project.causes if cause not in reported}
+    findings = blocked | causes | reported
+    if not findings:
+        return "", _coverage(evidence, project, dependencies)
+    first = next(iter(project.causes or reported or blocked))
+    if project.failures:
+        verdict, coverage = "is down", tuple[Step, ...]()
+    else:
+        verdict = "runs, but may not work" if first in blocked else "has a problem"
+        coverage = _coverage(evidence, project, dependencies)
+    # The headline replaces the step of its cause. A problem keeps its step, as the other views word it.
+    advice = "" if first in reported else findings.pop(first)
+    steps = (*([Step(advice, is_main=True)] if advice else ()), *_advised(findings), *coverage)
+    return f"{subject} {verdict}: {first.replace(subject, 'it', 1)}", steps
+
+
+def _advised(findings: Mapping[str, str]) -> tuple[Step, ...]:
+    """Return each finding, followed by its advice if it has any."""
+    steps = []
+    for finding, advice in findings.items():
+        steps.append(Step(finding, is_main=True))
+        if advice:
+            steps.append(Step(advice, depth=1, is_main=True))
+    return tuple(steps)
+
+
+def _coverage(evidence: Evidence, project: ComposeProject, dependencies: Dependencies) -> tuple[Step, ...]:
+    """Return what can still be wrong with a project that runs, each with the command that shows it."""
+    hosts = listed(evidence.of(replica.peer) for service in project.services for replica in service.replicas)
+    checked, connections = "the state of its containers", "single ports, and connections without 'depends_on'"
+    if dependencies.clear:
+        checked += f", and the networks and policies from {listed(dependencies.clear)}"
+    if dependencies.unchecked:
+        connections += f" or from {listed(dependencies.unchecked)}"
+    texts = (
+        f"checked: {checked}",
+        f"not checked: firewalls; run 'weave doctor' on {hosts}, and on any host that exports one of its ports",
+        f"not checked: the application and its settings, such as passwords; see 'docker compose logs' on {hosts}",
+        f"not checked: {connections}; run 'weave why SOURCE TARGET:PORT'",
+    )
+    return tuple(Step(text, is_main=True) for text in texts)
 
 
 def _with_members(evidence: Evidence, subject: str, members: Sequence[KnownContainer]) -> tuple[str, tuple[Step, ...]]:

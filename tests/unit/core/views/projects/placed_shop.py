@@ -14,6 +14,7 @@ from core.views.past_status import Past
 from core.views.problem_list import all_problems
 from core.views.projects.types import ComposeProject
 from core.views.projects.view import problems_by_project, project_view
+from core.views.why.evidence import LiveState
 from core.views.why.explain import explain
 from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
 
@@ -76,7 +77,7 @@ class PlacedShop(ComposeHosts):
         self.wait()
         store = self.vps.replica.store
         past = Past(self.vps.replica.config, [store.delta_for(it, 0) for it in store.origins()], 0, random.Random(1))
-        explanation = explain(what, past, ())
+        explanation = explain(what, past, (), agent=LiveState(snapshot=self.vps.replica.snapshot(Instant(0, 0))))
         return [explanation.headline, *(step.text for step in explanation.steps)]
 
     def resolve(self, client: ComposeContainer, name: str) -> list[str]:

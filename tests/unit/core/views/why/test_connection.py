@@ -80,7 +80,7 @@ STATES: dict[str, tuple[Callable[[Shop], object], str, str]] = {
         "runs on several hosts (home, vps): each has its own data",
     ),
     "without power": (lambda it: (it.web(), it.db(), it.blog(), it.disconnect()), "unreachable", HOST_DOWN),
-    "without power, still resolving": (lambda it: (it.web(), it.db(), it.disconnect(1)), "unreachable", HOST_DOWN),
+    "without power, still resolving": (lambda it: (it.web(), it.db(), it.disconnect(62)), "unreachable", HOST_DOWN),
     "completed": (lambda it: (it.web(), it.db().stop(has_exited_cleanly=True)), "unreachable", "has completed"),
     "paused": (lambda it: (it.web(), it.db(state=PAUSED)), "unreachable", "'docker unpause shop-db-1'"),
     "unhealthy": (lambda it: (it.web(), it.db(state=UNHEALTHY)), "allowed", "fine, but shop-db-1 is unhealthy"),
@@ -207,8 +207,10 @@ def test_why_knows_projects_networks_and_stopped_containers() -> None:
     shop = Shop()
     shop.web("shop_front", "shop_back"), shop.db("shop_back").stop(), shop.db("bridge:shop_back", name="shop-mq-1")
     shop.wait()
-    assert shop.vps.why("shop").splitlines() == [
-        "the Compose project shop is down: db: no replica is ready: stopped",
+    headline, problem, _advice, *containers = shop.vps.why("shop").splitlines()
+    assert headline == "the Compose project shop is down: db: no replica is ready: stopped"
+    assert problem.startswith("the Docker network shop_back is a local bridge on home")
+    assert containers == [
         "shop-db-1 on home is stopped",
         "shop-mq-1 on home is not on a network that spans hosts (local bridge shop_back)",
         "shop-web-1 on vps is ready (shop_back, shop_front)",
