@@ -19,9 +19,10 @@ from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
 from core.policy.bypass import network_text, network_towards, remedy
 from core.policy.explain import AmbiguousTarget, parse_port, policy_verdict
+from core.services.registry import IMPORT
 from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
 from core.views.container_findings import listed
-from core.views.containers import container_state, host_states
+from core.views.containers import container_state, host_states, routed_states
 from core.views.snapshot import Snapshot
 from core.views.why.known_containers import KnownContainer, known_containers
 from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
@@ -51,7 +52,8 @@ class ConnectionExplainer:
 
     def __init__(self, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
-        self.hosts, self.labels = host_states(snapshot.status, snapshot.facts), PeerLabels(snapshot.context)
+        self.hosts = routed_states(snapshot.status, host_states(snapshot.status, snapshot.facts))
+        self.labels = PeerLabels(snapshot.context)
         self.containers = known_containers(snapshot.context)
         # An address means its owner, not a sidecar, and preferably a local one.
         owners = (it for it in reversed(self.containers) if it.record is None or it.record.holders)
@@ -168,8 +170,9 @@ class _Connection:
         if resolution is not None and resolution.rule is Rule.PRIVATE:
             cause = f"{name} is a stopped container that is linked to {source.name}, or shares a local network with it"
             return Obstacle(cause, f"on {self._labels.of(source.peer)}, find it with 'docker ps -a', and start it")
-        if any(service.name == name for service in self._snapshot.status.services):
-            return Obstacle(f"the service {name} does not resolve for {source.name}", "see 'weave service ls'")
+        if service := next((it for it in self._snapshot.status.services if it.name == name), None):
+            causes = (f"the service {name} does not resolve for {source.name}", service.problem)
+            return Obstacle(": ".join(filter(None, causes)), service.advice or "see 'weave service ls'")
         if not source.project:
             raise _not_found(name, "")
         project = [it for it in self._containers if it.project == source.project]
@@ -205,12 +208,22 @@ class _Connection:
         for problem in self._snapshot.projects.problems:
             if problem.kind == Problem.VOLUME_SPLIT and problem.subject in services:
                 yield from (problem.result, problem.advice)
-        if note := next(filter(None, map(readiness_note, paths)), ""):
+        if notes := list(self._import_notes(paths[0])):
+            yield from notes
+        elif note := next(filter(None, map(readiness_note, paths)), ""):
             yield f"the network is fine, but {note}"
         elif targets:
             is_ipv6 = paths[0].target.interfaces and not is_v4(paths[0].addresses()[1])
             listen = f"{'[::]' if is_ipv6 else '0.0.0.0'}:{self._port.number}"
             yield f"the network is fine; if connections fail, check that {name} listens on {listen}, not on localhost"
+
+    def _import_notes(self, path: Path) -> Iterator[str]:
+        """Yield what can fail between an importing host and the server behind it."""
+        addresses = [cidr.address for cidr in path.target.interfaces]
+        for service in self._snapshot.status.services:
+            is_port = (service.kind, service.port) == (IMPORT, self._port.number)
+            if is_port and any(endpoint.address in addresses for endpoint in service.endpoints):
+                yield from filter(None, (service.problem, service.advice, *service.caveats))
 
     def _name_notes(self, path: Path) -> Iterator[str]:
         """Yield the reasons why the source may not get the target's address from DNS."""
