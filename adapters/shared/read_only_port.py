@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import os
 import re
-from functools import cache
+import time
+from functools import cache, partial
 from itertools import pairwise
 
 from adapters.shared.agent_process import OPTIONS
@@ -16,7 +17,9 @@ from adapters.shared.http_client import exchange
 from adapters.shared.http_message import Answer
 from core.defaults import HTTP_ADDRESS
 
-FORBIDDEN = 403
+FORBIDDEN, UNAVAILABLE = 403, 503
+RETRY_DELAYS_S = (0.25, 0.5, 1.0)
+"""The pauses before a request is repeated, while the agent refuses it because it is busy."""
 LOOPBACK = {"0.0.0.0": "127.0.0.1", "[::]": "[::1]", "::": "[::1]"}
 """The address at which to reach a listener on all addresses."""
 IDENTIFY_TIMEOUT_S = 20.0
@@ -62,11 +65,19 @@ def _address(runtime: str) -> str:
 
 @cache
 def _is_agent(address: str) -> bool:
-    """Tell an agent from Weave Net's router, or another program on the port. Raises: OSError."""
-    _, version = _get(address, "/version", IDENTIFY_TIMEOUT_S)
+    """Tell an agent from Weave Net's router, or another program on the port. Raises: OSError, Unavailable."""
+    status, version = _get(address, "/version", IDENTIFY_TIMEOUT_S)
+    if status == UNAVAILABLE:
+        raise Unavailable(f"the server on {address} is busy; try again later")
     return re.fullmatch(rb"[0-9]+\.[0-9]+\.[0-9]+\S*", version) is not None
 
 
 def _get(address: str, route: str, timeout_s: float | None) -> Answer:
     # The listener rejects unknown host names, to prevent DNS rebinding.
-    return exchange(f"tcp://{address}", "GET", route, timeout_s=timeout_s, host="localhost")
+    send = partial(exchange, f"tcp://{address}", "GET", route, timeout_s=timeout_s, host="localhost")
+    for delay_s in RETRY_DELAYS_S:
+        status, body = send()
+        if status != UNAVAILABLE:
+            return status, body
+        time.sleep(delay_s)
+    return send()
