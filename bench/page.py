@@ -145,8 +145,8 @@ async def serve(port: int, directory: Path) -> None:
     settings = replace(settings, config=crowd.config)
     around = _NoKernel()
     status, kernel = StatusReader(replica, around, None, ()), KernelAccess(around, around)  # type: ignore[arg-type]  # a fake
-    events, past = EventStream(LiveSource(replica, status, kernel)), HistoryRoutes(settings, replica)
-    page = WebUiRoutes(events, TopologyHistory.of(settings), past.answer)
+    events, past = EventStream(LiveSource(replica, status, kernel)), HistoryRoutes(settings, status)
+    page = WebUiRoutes(events, TopologyHistory.of(settings))
     await HttpServer(settings, [page, past, StatusRoutes(status, kernel)], around).start()  # type: ignore[arg-type]
     number = 0
     while True:

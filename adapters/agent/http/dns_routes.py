@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterable
 
@@ -10,15 +9,16 @@ from aiohttp import web
 
 from adapters.agent.http.commands import Commands
 from adapters.agent.http.form import read_form
+from adapters.agent.http.json_pieces import COMPACT, json_in_pieces
 from adapters.agent.http.report import name_entry
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
-from adapters.agent.status_reader import StatusReader
+from adapters.agent.status_reader import Lane, StatusReader
 from adapters.shared.options.settings import Settings
 from core.dns.fqdn import InvalidDnsName, absolute
 from core.events import NameAdd, NameLookup, NameRemove, SetNames
 from core.formats.numbers import whole_number
 from core.kernel.desired_interfaces import dns_server_for
-from core.views.status import Status
+from core.views.snapshot import Snapshot
 
 DNS_DISABLED = "DNS is disabled: --no-dns\n"
 
@@ -57,7 +57,7 @@ class NameRoutes(AgentPart):
         return web.Response(text=self._settings.config.domain)
 
     async def _show_address(self, request: web.Request) -> web.Response:
-        server = (await self._status.snapshot()).status.server
+        server = await self._status.view(request, lambda snapshot: snapshot.reported.server)
         if not self._settings.config.dns:
             return web.Response(status=404, text=DNS_DISABLED)
         if server is None or not server.addresses:
@@ -75,10 +75,10 @@ class NameRoutes(AgentPart):
         await self._status.wait_for_dns()
         return web.Response(status=204)
 
-    async def _show(self, _request: web.Request) -> web.Response:
+    async def _show(self, request: web.Request) -> web.Response:
         if not self._settings.config.dns:
             return web.Response(status=404, text=DNS_DISABLED)
-        text = await (await self._status.snapshot()).text("names", _names_json)
+        text = await self._status.view(request, _names_json, Lane.BULK)
         return web.Response(text=text, content_type="application/json")
 
     async def _lookup(self, request: web.Request) -> web.Response:
@@ -123,5 +123,5 @@ class NameRoutes(AgentPart):
         return await self._commands.carry_out(command, empty=form.value("remark") != "true")
 
 
-def _names_json(status: Status) -> str:
-    return json.dumps([name_entry(entry) for entry in status.names if entry.is_present], separators=(",", ":"))
+def _names_json(snapshot: Snapshot) -> str:
+    return json_in_pieces([name_entry(entry) for entry in snapshot.status.names if entry.is_present], encoder=COMPACT)

@@ -2,27 +2,37 @@
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar, cast
 
 from aiohttp import web
 
-from adapters.agent.http.outages import ATTACH, Health
+from adapters.agent.http.listener import is_from_root
+from adapters.agent.http.outages import ATTACH, Health, host_health
 from adapters.agent.http.report import problem_entry
-from adapters.agent.http.request_scheduling import Shared
 from adapters.agent.part import AgentPart, Audience, Route
-from adapters.agent.status_reader import StatusReader
+from adapters.agent.status_reader import Lane, StatusReader
 from core.health.diagnostic import ERROR, LEVELS, WARNING
+from core.views.projects.view import problems_by_project
+from core.views.snapshot import Snapshot
 
 T = TypeVar("T")
 REUSE_S = 0.25
-"""A result is reused for this long, so that it is computed at most four times a second however often monitors poll."""
+"""While no fact changes, a result is reused for this long, however often monitors poll."""
 FAILING_VERDICTS = {LEVELS[ERROR]: (ERROR,), LEVELS[WARNING]: (ERROR, WARNING)}
 """By the value of the parameter `level`."""
 PROBLEMS_MAX = 100
 """The problems that a response lists, the worst first. It counts all of them."""
+
+
+class _Result(NamedTuple):
+    value: object
+    revision: int
+    """Of the facts that it shows."""
+    expires_s: float
 
 
 class HealthRoutes(AgentPart):
@@ -30,8 +40,7 @@ class HealthRoutes(AgentPart):
 
     def __init__(self, status: StatusReader) -> None:
         self._status = status
-        self._host = Shared(partial(self._read, status.host_health), reuse_s=REUSE_S)
-        self._projects = Shared(partial(self._read, status.project_health), reuse_s=REUSE_S)
+        self._results: dict[Callable[[Snapshot], object], _Result] = {}
 
     def routes(self) -> Iterable[Route]:
         """Return the routes. Others can often reach the metrics address, so it reveals no names."""
@@ -45,16 +54,29 @@ class HealthRoutes(AgentPart):
         if not self._status.is_ready:
             health = Health({ATTACH: "the agent is starting"})
         elif project is None:
-            health = await self._host.get()
-        elif project in (projects := await self._projects.get()):
+            health = await self._read(request, _host_health)
+        elif project in (projects := await self._read(request, _project_health)):
             health = projects[project]
         else:
             return web.Response(status=404, text=f"no Compose project {project[:100]!r}; see 'weave ls --projects'\n")
         return _response(health, request.query.get("level", ""), has_details=has_details)
 
-    async def _read(self, read: Callable[[], T]) -> T:
-        await self._status.measure_links()
-        return read()
+    async def _read(self, request: web.Request, compute: Callable[[Snapshot], T]) -> T:
+        last, revision = self._results.get(compute), self._status.revision
+        if last is not None and last.revision == revision and time.monotonic() < last.expires_s:
+            return cast("T", last.value)
+        value = await self._status.queue(Lane.HEALTH, is_root=is_from_root(request)).run(compute, compute)
+        self._results[compute] = _Result(value, revision, time.monotonic() + REUSE_S)
+        return value
+
+
+def _host_health(snapshot: Snapshot) -> Health:
+    return host_health(snapshot.status, snapshot.facts, snapshot.problems, snapshot.suspension)
+
+
+def _project_health(snapshot: Snapshot) -> dict[str, Health]:
+    problems = problems_by_project(snapshot.projects, snapshot.problems, snapshot.context.me)
+    return {name: Health(dict(project.failures), problems[name]) for name, project in snapshot.projects.by_name.items()}
 
 
 def _why_invalid(request: web.Request, *, has_details: bool) -> str:

@@ -116,16 +116,16 @@ class IpRoutes(AgentPart):
         addresses = (await read_form(request)).values("address")
         return await self._commands.carry_out(RestoreNames(request.match_info["id"], addresses), empty=True)
 
-    async def _show(self, _request: web.Request) -> web.Response:
-        ipam = (await self._status.snapshot()).status.ipam
+    async def _show(self, request: web.Request) -> web.Response:
+        ipam = await self._status.view(request, lambda snapshot: snapshot.reported.ipam)
         if ipam is None:
             return web.Response(status=404, text=IPAM_DISABLED)
         owned = [{"containerid": ident, "addrs": [str(cidr) for cidr in cidrs]} for ident, cidrs in ipam.held]
         return web.Response(text=json.dumps({"owned": owned}, separators=(",", ":")), content_type="application/json")
 
-    async def _show_idle(self, _request: web.Request) -> web.Response:
+    async def _show_idle(self, request: web.Request) -> web.Response:
         """List the leases without an interface; the client determines whether they are still needed."""
-        return web.Response(text=idle_json((await self._status.snapshot()).status), content_type="application/json")
+        return web.json_response(text=await self._status.view(request, lambda snapshot: idle_json(snapshot.status)))
 
     async def _show_default_subnet(self, _request: web.Request) -> web.Response:
         if self._is_disabled():

@@ -3,7 +3,8 @@
 A client that sends nothing, or an incomplete request, is disconnected after a timeout. At the connection limit, the
 connection that has been idle longest is closed to admit a new one. Unprivileged clients therefore can neither exhaust
 the agent's file descriptors nor lock out others. Large responses are streamed in chunks with backpressure, and only a
-few may be in progress at a time, which bounds the memory that slow clients can hold.
+few may be in progress at a time, which bounds the memory that slow clients can hold. Health probes have reserved
+connections, because a monitor takes a 503 for an outage.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from typing import NamedTuple
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
+from adapters.agent.http.request_scheduling import Busy
 from adapters.agent.part import Handler, Row, StartError
 from core.ordered_set import OrderedSet
 
@@ -28,6 +30,9 @@ BODY_SIZE_MAX = 256 * 1024
 """The maximum size of a request body in bytes, unless its route allows more."""
 PUBLIC_CONNECTIONS_MAX = 128
 """The connection limit of a listener that any local user can reach."""
+PROBE_CONNECTIONS = 16
+"""How many of those are reserved for `PROBES`."""
+PROBES = ("/healthz", "/readyz")
 ROOT_CONNECTIONS_MAX = 4_096
 """The connection limit of the control socket, where requests wait for containers, addresses and peers."""
 FIRST_REQUEST_TIMEOUT_S = 10.0
@@ -41,7 +46,7 @@ BACKLOG = 64
 LARGE_SIZE = 256 * 1024
 """Responses of more bytes than this are streamed in chunks of this size."""
 LARGE_MAX = 8
-"""The maximum number of concurrent large responses per listener."""
+"""The maximum number of concurrent large responses per TCP port."""
 LARGE_TIMEOUT_S = 120.0
 """The timeout for sending a large response: 10 MB can take this long on a slow network."""
 SOCKET_MODE = 0o600
@@ -73,9 +78,14 @@ class HttpListener:
     """One listener and its connections."""
 
     def __init__(
-        self, routes: Sequence[Row], *, connections_max: int, clock_s: Callable[[], float] = time.monotonic
+        self,
+        routes: Sequence[Row],
+        *,
+        connections_max: int,
+        reserved: int = 0,
+        clock_s: Callable[[], float] = time.monotonic,
     ) -> None:
-        """Create a listener that serves `routes` once it is opened."""
+        """Create a listener that serves `routes` once it is opened. Only `PROBES` get `reserved` connections."""
 
         @web.middleware
         async def serve(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -90,6 +100,7 @@ class HttpListener:
             app, access_log=None, handler_cancellation=True, shutdown_timeout=1.0, keepalive_timeout=IDLE_S
         )
         self._connections_max = connections_max
+        self._requests_max = connections_max - reserved
         self._clock_s = clock_s
         self._idle: dict[asyncio.BaseProtocol, _IdleTimer] = {}
         self._busy: OrderedSet[asyncio.BaseProtocol] = OrderedSet()
@@ -172,11 +183,15 @@ class HttpListener:
         self._idle.pop(protocol, None)
         self._busy.add(protocol)
         try:
+            if len(self._busy) > self._requests_max and request.path not in PROBES:
+                raise Busy(self._requests_max)
             response = await handler(request)
             body = response.body if isinstance(response, web.Response) else None
             if isinstance(body, bytes) and len(body) > LARGE_SIZE and request.method != "HEAD":
                 return await self._send_large(request, response, body)
             return response
+        except Busy as error:
+            return web.Response(status=503, text=f"{error}\n", headers={"Retry-After": "1"})
         except web.HTTPRequestEntityTooLarge as error:
             raise TooLarge(BODY_SIZE_MAX) from error
         except web.RequestPayloadError as error:
@@ -186,7 +201,7 @@ class HttpListener:
             self._mark_idle(protocol, IDLE_S)
 
     async def _send_large(self, request: web.Request, original: web.StreamResponse, body: bytes) -> web.StreamResponse:
-        if self._large_responses >= LARGE_MAX:
+        if self._large_responses >= LARGE_MAX and not is_from_root(request) and request.path not in PROBES:
             return web.Response(
                 status=503, text=f"too many large responses in progress (limit {LARGE_MAX}); try again later\n"
             )
@@ -238,6 +253,12 @@ class HttpListener:
         transport = getattr(protocol, "transport", None)
         if transport is not None:
             transport.abort()
+
+
+def is_from_root(request: web.Request) -> bool:
+    """Return whether a request has arrived on a Unix socket, which only root can open."""
+    sock = request.get_extra_info("socket")
+    return sock is not None and sock.family == socket.AF_UNIX
 
 
 def _is_server_error(record: logging.LogRecord) -> bool:

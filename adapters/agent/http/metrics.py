@@ -110,7 +110,7 @@ SECTIONS = (
 
 
 class Metrics:
-    """The registry of one agent."""
+    """A registry. It is not thread-safe, so each scrape has its own."""
 
     def __init__(self) -> None:
         self._registry = CollectorRegistry()

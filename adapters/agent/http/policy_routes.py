@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
 from aiohttp import web
 
-from adapters.agent.http.commands import Commands
+from adapters.agent.http.commands import Commands, answer
 from adapters.agent.http.form import LIST_SIZE_MAX, read_form
 from adapters.agent.http.policy_text import policies_json, policies_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
-from adapters.agent.status_reader import StatusReader
-from core.events import PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet
+from adapters.agent.status_reader import Lane, StatusReader
+from core.events import PolicyRemove, PolicySet
+from core.policy.drops import drops_text
 from core.policy.registry import POLICIES_MAX
+from core.views.snapshot import Snapshot
+from core.views.why.connection import explain_connection
 from crdt.fact import STREAM_SIZE_MAX
 
 FORM_SIZE_MAX = 8 * STREAM_SIZE_MAX
@@ -43,21 +47,26 @@ class PolicyRoutes(AgentPart):
 
     async def _show(self, request: web.Request) -> web.Response:
         """Show all policies as a table, or as JSON with `format=json`."""
-        status = (await self._status.snapshot()).status
-        if request.query.get("format") == "json":
-            return web.Response(text=policies_json(status), content_type="application/json")
-        return web.Response(text=policies_text(status))
+        is_json = request.query.get("format") == "json"
+        render = policies_json if is_json else policies_text
+        text = await self._status.view(request, lambda snapshot: render(snapshot.status))
+        return web.json_response(text=text) if is_json else web.Response(text=text)
 
     async def _explain(self, request: web.Request) -> web.Response:
         source, target, port = (request.query.get(name, "") for name in ("from", "to", "port"))
-        return await self._commands.carry_out(PolicyExplain(source, target, port))
+        explain = partial(explain_connection, source=source, target=target, port=port)
+        return answer(await self._status.view(request, explain, Lane.BULK))
 
-    async def _show_drops(self, _request: web.Request) -> web.Response:
+    async def _show_drops(self, request: web.Request) -> web.Response:
         try:
             drops = await self._kernel.policy_drops()
         except OSError as error:
             return web.Response(status=503, text=f"cannot read the dropped packets from the kernel: {error}\n")
-        return await self._commands.carry_out(PolicyDropsExplain(drops))
+
+        def describe(snapshot: Snapshot) -> str:
+            return drops_text(snapshot.context, snapshot.policy.tables, drops)
+
+        return web.Response(text=await self._status.view(request, describe))
 
     async def _apply(self, request: web.Request) -> web.Response:
         form = await read_form(request, size_max=FORM_SIZE_MAX)

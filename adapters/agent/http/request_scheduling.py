@@ -1,8 +1,7 @@
 """Keeps expensive HTTP requests from starving the agent's event loop or each other.
 
-`Shared` coalesces concurrent status requests into one computation, which takes 0.1 s with 100 hosts and 10,000
-containers. By default, a request gets a status that was computed after it arrived. Under load, computations are
-rate-limited by a pause proportional to the duration of the last one.
+`Shared` coalesces concurrent reads, such as snapshots, into one that starts after all of them were requested.
+`ViewQueue` computes functions of a snapshot in turn. Both limit their rate by a pause proportional to the last cost.
 
 `BackgroundWork` runs long jobs on a worker thread, and shortens the GIL switch interval meanwhile, so that the event
 loop stays responsive.
@@ -14,16 +13,20 @@ import asyncio
 import sys
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Generic, TypeVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, TypeVar, cast
 
-from core.views.status import Status
+from core.views.snapshot import Snapshot
 
 T = TypeVar("T")
 
 REST = 3
 """The pause after a computation, as a multiple of its duration: computations take at most a quarter of the time."""
+VIEWS_MAX = 16
+"""The number of different views that may wait in a limited queue. Requests for the same view count once."""
 SWITCH_INTERVAL_S = 0.000_2
 """The GIL switch interval during background work. The event loop waits this long for the GIL after each system call.
 With the default of 5 ms, a request, which makes about ten such calls, took 50 ms.
@@ -36,23 +39,15 @@ _previous_intervals_s: list[float] = []
 class Shared(Generic[T]):
     """Coalesces concurrent callers into one computation."""
 
-    def __init__(
-        self, make: Callable[[], Awaitable[T]], clock_s: Callable[[], float] = time.monotonic, *, reuse_s: float = 0.0
-    ) -> None:
-        """`make` computes the value; it never runs concurrently with itself. A value is reused for `reuse_s`."""
-        self._reuse_s = reuse_s
-        self._last: tuple[T, float] | None = None
-        """The last value and when it expires, if values are reused."""
+    def __init__(self, make: Callable[[], Awaitable[T]]) -> None:
+        """`make` computes the value; it never runs concurrently with itself."""
         self._make = make
-        self._clock_s = clock_s
         self._pending: asyncio.Task[T] | None = None
         self._computing = asyncio.Lock()
         self._due_s = 0.0
 
     async def get(self) -> T:
-        """Return a value whose computation started after this call, or a reused one. Raises what `make` raises."""
-        if self._last is not None and self._clock_s() < self._last[1]:
-            return self._last[0]
+        """Return a value whose computation started after this call. Raises what `make` raises."""
         if self._pending is None:
             self._pending = asyncio.create_task(self._read())
         # Cancelling this caller must not cancel the computation that others are awaiting.
@@ -60,51 +55,84 @@ class Shared(Generic[T]):
 
     async def _read(self) -> T:
         async with self._computing:
-            await asyncio.sleep(max(0.0, self._due_s - self._clock_s()))
+            await asyncio.sleep(max(0.0, self._due_s - time.monotonic()))
             # Later callers get a new computation, which reflects changes made during this one.
             self._pending = None
-            begin_s = self._clock_s()
+            begin_s = time.monotonic()
             try:
-                value = await self._make()
+                return await self._make()
             finally:
-                end_s = self._clock_s()
+                end_s = time.monotonic()
                 self._due_s = end_s + REST * (end_s - begin_s)
-            if self._reuse_s:
-                self._last = value, end_s + self._reuse_s
-            return value
-
-
-class Snapshot:
-    """A status, with a cache of the output that was rendered from it."""
-
-    def __init__(self, status: Status) -> None:
-        self.status = status
-        """The status at the time of the snapshot."""
-        self._cache: dict[str, asyncio.Task[Any]] = {}  # the result type depends on the name
-
-    async def once(self, name: str, make: Callable[[], Awaitable[T]]) -> T:
-        """Return the result that is stored under a name; the first caller computes it."""
-        task = self._cache.get(name)
-        if task is None:
-            task = self._cache[name] = asyncio.create_task(_awaited(make))
-        result: T = await asyncio.shield(task)
-        return result
-
-    async def text(self, name: str, render: Callable[[Status], str]) -> str:
-        """Return the status rendered as text, cached under `name`."""
-
-        async def make() -> str:
-            return render(self.status)
-
-        return await self.once(name, make)
-
-
-async def _awaited(make: Callable[[], Awaitable[T]]) -> T:
-    return await make()
 
 
 class Busy(Exception):
-    """The work queue is full."""
+    """A queue is full. The listener responds with 503."""
+
+    def __init__(self, limit: int) -> None:
+        super().__init__(f"too many pending requests (limit {limit}); try again later")
+
+
+@dataclass(slots=True)
+class _WaitingView:
+    compute: Callable[[Snapshot], object]
+    task: asyncio.Task[object]
+    callers: int = 0
+
+
+class ViewQueue:
+    """Computes views on one worker thread, in the order in which they were requested."""
+
+    def __init__(self, name: str, snapshot: Callable[[], Awaitable[Snapshot]], *, is_limited: bool) -> None:
+        """A limited queue refuses views beyond `VIEWS_MAX`, and pauses after each one.
+
+        The length of any other is bounded by the connections of its listener.
+        """
+        self._snapshot = snapshot
+        self._is_limited = is_limited
+        self._worker = BackgroundWork(name, waiting_max=1)
+        self._waiting: dict[Hashable, _WaitingView] = {}
+        self._turn = asyncio.Lock()
+        self._due_s = 0.0
+
+    async def run(self, key: Hashable, compute: Callable[[Snapshot], T]) -> T:
+        """Return a function of a snapshot that is taken after this call. Raises: Busy, and what `compute` raises.
+
+        Callers that wait with the same key share the result of the last one's function, whose inputs are the newest.
+        """
+        if key not in self._waiting:
+            if self._is_limited and len(self._waiting) >= VIEWS_MAX:
+                raise Busy(VIEWS_MAX)
+            self._waiting[key] = _WaitingView(compute, asyncio.create_task(self._compute(key)))
+        view = self._waiting[key]
+        view.compute = compute
+        view.callers += 1
+        try:
+            return cast("T", await asyncio.shield(view.task))
+        finally:
+            view.callers -= 1
+            if not view.callers and self._waiting.get(key) is view:
+                # All clients have disconnected before its turn.
+                self._waiting.pop(key).task.cancel()
+
+    def close(self) -> None:
+        """Cancel the views that are waiting."""
+        for view in self._waiting.values():
+            view.task.cancel()
+        self._worker.close()
+
+    async def _compute(self, key: Hashable) -> object:
+        async with self._turn:
+            await asyncio.sleep(max(0.0, self._due_s - time.monotonic()))
+            # Later callers wait for a new snapshot.
+            compute = self._waiting.pop(key).compute
+            # The CPU time of the process includes the snapshot, and makes views yield to an agent that is busy.
+            before_s = time.process_time()
+            try:
+                return await self._worker.run(partial(compute, await self._snapshot()))
+            finally:
+                if self._is_limited:
+                    self._due_s = time.monotonic() + REST * (time.process_time() - before_s)
 
 
 class BackgroundWork:
@@ -122,7 +150,7 @@ class BackgroundWork:
     async def run(self, work: Callable[[], T]) -> T:
         """Run a function on the worker thread and return its result. Raises: Busy, and the function's exceptions."""
         if self._waiting >= self._waiting_max:
-            raise Busy(f"too many pending requests (limit {self._waiting_max}); try again later")
+            raise Busy(self._waiting_max)
         self._waiting += 1
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, _run_with_short_switch_interval, work)

@@ -17,7 +17,7 @@ from pathlib import Path
 from aiohttp import web
 
 from adapters.agent.http.cross_site import guarded, is_loopback, local_hostnames
-from adapters.agent.http.listener import PUBLIC_CONNECTIONS_MAX, ROOT_CONNECTIONS_MAX, HttpListener
+from adapters.agent.http.listener import PROBE_CONNECTIONS, PUBLIC_CONNECTIONS_MAX, ROOT_CONNECTIONS_MAX, HttpListener
 from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart, Audience, Route, Row
 from adapters.shared.options.settings import Settings
@@ -79,7 +79,7 @@ class HttpServer(AgentPart):
         ]
 
     async def _open_tcp(self, address: str, rows: Sequence[Row], option: str) -> None:
-        listener = HttpListener(rows, connections_max=PUBLIC_CONNECTIONS_MAX)
+        listener = HttpListener(rows, connections_max=PUBLIC_CONNECTIONS_MAX, reserved=PROBE_CONNECTIONS)
         await listener.open_tcp(address, option)
         self._listeners.append(listener)
 

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
 
 from adapters.agent.kernel.kernel_access import KernelAccess
-from adapters.agent.status_reader import StatusReader
+from adapters.agent.status_reader import Lane, StatusReader
+from adapters.agent.web_ui.event_stream import DrawMap
 from core.health.link_quality import loss_text, round_trip_text
 from core.replica import Replica
 from core.types import PeerName
+from core.views.snapshot import Snapshot
 from core.views.topology_map.build_snapshot import draw, link_id
 from core.views.topology_map.rates import Traffic, rates
 from core.views.topology_map.snapshot import Section
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -38,10 +45,10 @@ class LiveSource:
         mesh = self._replica.mesh
         return self._replica.facts.revision, mesh.in_sync, mesh.reached, mesh.transport_selection.link_policies
 
-    def picture(self) -> dict[str, Section]:
-        """Compute the topology map. O(all facts)."""
-        status = self._status.read()
-        return draw(status, self._replica.facts, *self._status.assess(status))
+    async def view(self, compute: Callable[[DrawMap], T]) -> T:
+        """Run a function on the map's thread. Its argument draws the map of a snapshot taken after this call."""
+        queue = self._status.queue(Lane.MAP, is_root=False)
+        return await queue.run(compute, lambda snapshot: compute(partial(_draw, snapshot)))
 
     async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:
         """Return the bytes per second, out and in, of each link of this host since the last call; at first nothing."""
@@ -57,3 +64,7 @@ class LiveSource:
         """Return the round-trip time and the loss of each link of this host, as text."""
         me, links = self._replica.facts.me.peer, await self._status.measure_links()
         return {link_id(me, peer): (round_trip_text(quality), loss_text(quality)) for peer, quality in links.items()}
+
+
+def _draw(snapshot: Snapshot) -> dict[str, Section]:
+    return draw(snapshot.status, snapshot.facts, snapshot.problems, snapshot.projects)

@@ -36,7 +36,9 @@ from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
+from adapters.agent.runtimes.docker.findings import ContainerFindings
 from adapters.agent.runtimes.docker.parts import container_parts
+from adapters.agent.runtimes.docker.plugin_queries import PluginQueries
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
 from adapters.agent.status_reader import StatusReader
@@ -103,11 +105,10 @@ def user_facing_parts(
     )
     others.append(NetworkLock(settings.data, requests, lambda: replica.mesh.in_sync))
     status = StatusReader(replica, journal, dns_server, others, links)
-    history = HistoryRoutes(settings, replica, status)
     served = [
         StatusRoutes(status, kernel),
         HealthRoutes(status),
-        history,
+        HistoryRoutes(settings, status),
         PeerRoutes(requests, replica.allocator.is_catching_up),
         AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
         IpRoutes(settings, status, commands),
@@ -115,9 +116,11 @@ def user_facing_parts(
         NameRoutes(settings, status, commands),
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, kernel),
+        ContainerFindings(status),
+        PluginQueries(replica, status),
         CniPlugin(containers, requests.submit, connector, node, write_log),
         NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
-        WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),
+        WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings)),
         *others,
     ]
     return [

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
 
 from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
-from adapters.shared.clock import now
+from adapters.agent.status_reader import StatusReader
 from core.health.problems import Problem
-from core.replica import Replica
 from core.views.container_findings import differing_containers, policy_bypasses, unpublished, unshared_labels
-from core.views.projects.view import project_view
+from core.views.snapshot import Snapshot
 
 KINDS = (Problem.VOLUME_SPLIT, Problem.REPLICAS_DIFFER)
 """The problems of projects that version 0.8 knows."""
@@ -22,20 +22,23 @@ FIELDS = ("verdict", "what", "result", "advice", "code")
 class ContainerFindings(AgentPart):
     """The route `/docker/findings`."""
 
-    def __init__(self, replica: Replica) -> None:
-        self._replica = replica
+    def __init__(self, status: StatusReader) -> None:
+        self._status = status
 
     def routes(self) -> Iterable[Route]:
         """Return the route, which requires root."""
         yield Route("GET", "/docker/findings", self._show, Audience.ROOT)
 
-    async def _show(self, _request: web.Request) -> web.Response:
-        replica = self._replica
-        findings = (
-            *(it for it in project_view(replica.describe(now()), replica.facts).problems if it.kind in KINDS),
-            *differing_containers(replica.facts, replica.mesh.reached),
-            *policy_bypasses(replica.facts, replica.policy.tables),
-            *unpublished(replica.inventory.left_out),
-            *unshared_labels(replica.facts),
-        )
-        return web.json_response([{key: getattr(finding, key) for key in FIELDS} for finding in findings])
+    async def _show(self, request: web.Request) -> web.Response:
+        return web.json_response(text=await self._status.view(request, _findings_json))
+
+
+def _findings_json(snapshot: Snapshot) -> str:
+    findings = (
+        *(problem for problem in snapshot.projects.problems if problem.kind in KINDS),
+        *differing_containers(snapshot.facts, snapshot.context.network.reached),
+        *policy_bypasses(snapshot.facts, snapshot.policy.tables),
+        *unpublished(snapshot.unpublished),
+        *unshared_labels(snapshot.facts),
+    )
+    return json.dumps([{key: getattr(finding, key) for key in FIELDS} for finding in findings])

@@ -6,8 +6,6 @@ from adapters.agent.children.discovery import discovery
 from adapters.agent.dns.relays import Relays
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.docker.containers import DockerContainers
-from adapters.agent.runtimes.docker.findings import ContainerFindings
-from adapters.agent.runtimes.docker.plugin_queries import PluginQueries
 from adapters.agent.runtimes.docker.watcher import Report
 from adapters.shared.options.settings import Settings
 from core.log_level import WriteLog
@@ -20,7 +18,5 @@ def container_parts(
     """Return the components."""
     return [
         DockerContainers(settings, replica, report, log, relays),
-        ContainerFindings(replica),
-        PluginQueries(replica),
         discovery(settings, report, log),
     ]

@@ -7,19 +7,20 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
-from adapters.shared.clock import now
+from adapters.agent.status_reader import StatusReader
 from core.defaults import ENDPOINT
 from core.policy.workloads import workload_of
 from core.replica import Replica
 from core.views.container_findings import nickname
-from core.views.projects.view import project_view
+from core.views.snapshot import Snapshot
 
 
 class PluginQueries(AgentPart):
     """The routes of `Agent.joined` and `Agent.data_elsewhere`."""
 
-    def __init__(self, replica: Replica) -> None:
+    def __init__(self, replica: Replica, status: StatusReader) -> None:
         self._replica = replica
+        self._status = status
 
     def routes(self) -> Iterable[Route]:
         """Return the routes, which require root."""
@@ -36,13 +37,18 @@ class PluginQueries(AgentPart):
         }
         return web.json_response(joined)
 
-    async def _data_elsewhere(self, _request: web.Request) -> web.Response:
-        """Unreachable hosts count too, because their containers may still be running."""
-        replica, hosts = self._replica, {}
-        if not replica.mesh.in_sync:
+    async def _data_elsewhere(self, request: web.Request) -> web.Response:
+        if not self._replica.mesh.in_sync:
             return web.Response(status=503, text="this host has not caught up with its peers yet\n")
-        for project in project_view(replica.describe(now()), replica.facts).by_name.values():
-            for service, peers in project.data_hosts.items():
-                for peer in (peer for peer in peers if peer != replica.config.peer):
-                    hosts[f"{project.name}/{service}"] = nickname(replica.facts, peer)
-        return web.json_response(hosts)
+        return web.json_response(await self._status.view(request, _other_data_hosts))
+
+
+def _other_data_hosts(snapshot: Snapshot) -> dict[str, str]:
+    """Unreachable hosts count too, because their containers may still be running."""
+    return {
+        f"{project.name}/{service}": nickname(snapshot.facts, peer)
+        for project in snapshot.projects.by_name.values()
+        for service, peers in project.data_hosts.items()
+        for peer in peers
+        if peer != snapshot.context.me
+    }

@@ -24,10 +24,13 @@ def test_alarms_of_the_history_and_of_components_are_read_again_each_time() -> N
         None,
         [Alarm(Problem.FIREWALL, lambda: alarms[0]), Alarm(Problem.DOCKER_PROXY_DOWN, lambda: alarms[1])],
     )
-    assert reader.read().alarms == ("the proxy is down",)
+    assert asyncio.run(reader.snapshot()).status.alarms == ("the proxy is down",)
     journal.history_error, alarms[:] = "the disk is full", ["no nftables", ""]
-    assert reader.read().alarms == ("the disk is full", "no nftables")
-    assert [problem.kind for problem in reader.read().problems] == ["history-unwritable", "firewall"]
+    assert asyncio.run(reader.snapshot()).status.alarms == ("the disk is full", "no nftables")
+    assert [problem.kind for problem in asyncio.run(reader.snapshot()).status.problems] == [
+        "history-unwritable",
+        "firewall",
+    ]
 
 
 def test_snapshot_has_the_link_quality_that_was_measured_for_it() -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 
@@ -47,7 +47,8 @@ def test_why_stays_short_for_a_name_with_many_records(tmp_path: Path) -> None:
 
 
 def test_why_shows_the_quality_of_the_link_to_the_first_hop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(StatusReader, "measure_links", AsyncMock(return_value={HOST2: LinkQuality(23_400, 0.012)}))
+    links = {HOST2: LinkQuality(23_400, 0.012)}
+    monkeypatch.setattr(StatusReader, "with_agent_state", lambda _, status: replace(status, link_quality=links))
     with serving(healthy_host(), tmp_path) as weave:
         lines = weave.at_terminal("why", "host3").out.splitlines()
     assert lines[1:3] == ["  traffic to it is relayed through host2", "    link to host2: round trip 23 ms, loss 1.2%"]

@@ -43,8 +43,10 @@ def test_ls_has_a_table_of_hosts_and_one_of_containers(weave: Weave) -> None:
 
 
 def test_ls_shows_the_quality_of_each_link(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    read, links = StatusReader.read, {HOST2: LinkQuality(23_400, 0.012)}
-    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), link_quality=links))
+    read, links = StatusReader.with_agent_state, {HOST2: LinkQuality(23_400, 0.012)}
+    monkeypatch.setattr(
+        StatusReader, "with_agent_state", lambda self, status: replace(read(self, status), link_quality=links)
+    )
     with serving(healthy_host(), tmp_path) as weave:
         table = weave.at_terminal("ls").out.splitlines()
         hosts = json.loads(weave.piped("ls", "--json").out)
@@ -61,8 +63,10 @@ def test_locked_network_shows_who_admitted_each_host(tmp_path: Path, monkeypatch
         MemberStatus(HOST3, "key", "host2", is_revoked=False),
         MemberStatus(HOST4, "key", "host1", is_revoked=True, is_member=False),
     )
-    read, membership = StatusReader.read, MembershipStatus(True, members)
-    monkeypatch.setattr(StatusReader, "read", lambda self: replace(read(self), membership=membership))
+    read, membership = StatusReader.with_agent_state, MembershipStatus(True, members)
+    monkeypatch.setattr(
+        StatusReader, "with_agent_state", lambda self, status: replace(read(self, status), membership=membership)
+    )
     with serving(troubled_host(), tmp_path) as weave:
         table, status = weave.at_terminal("ls").out.splitlines(), weave.at_terminal("status").out
         piped = weave.piped("ls").out

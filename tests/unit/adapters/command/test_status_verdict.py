@@ -51,13 +51,13 @@ def test_status_names_each_problem_once_with_its_advice(weave: Weave) -> None:
 
 
 def test_alarms_and_kernel_failures_are_errors_and_come_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    read, failure = StatusReader.read, FailingOperation("the bridge", "no memory", "free some", 1)
+    read, failure = StatusReader.with_agent_state, FailingOperation("the bridge", "no memory", "free some", 1)
     alarms = ("the disk is full", "the bridge: no memory")
     monkeypatch.setattr(
         StatusReader,
-        "read",
-        lambda self: replace(
-            read(self), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms), kernel=(failure,)
+        "with_agent_state",
+        lambda self, status: replace(
+            read(self, status), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms), kernel=(failure,)
         ),
     )
     with serving(troubled_host(), tmp_path) as weave:
@@ -73,11 +73,13 @@ def test_alarms_and_kernel_failures_are_errors_and_come_first(tmp_path: Path, mo
 
 
 def test_status_counts_the_problems_that_it_has_no_room_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    read, alarms = StatusReader.read, tuple(f"alarm {number}" for number in range(25))
+    read, alarms = StatusReader.with_agent_state, tuple(f"alarm {number}" for number in range(25))
     monkeypatch.setattr(
         StatusReader,
-        "read",
-        lambda self: replace(read(self), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms)),
+        "with_agent_state",
+        lambda self, status: replace(
+            read(self, status), problems=tuple(alarm(Problem.FIREWALL, text) for text in alarms)
+        ),
     )
     with serving(healthy_host(), tmp_path) as weave:
         lines = weave.at_terminal("status").out.splitlines()

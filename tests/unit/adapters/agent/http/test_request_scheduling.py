@@ -7,10 +7,11 @@ import contextlib
 import sys
 import threading
 import time
+from unittest.mock import AsyncMock
 
 import pytest
 
-from adapters.agent.http.request_scheduling import REST, BackgroundWork, Busy, Shared
+from adapters.agent.http.request_scheduling import REST, BackgroundWork, Busy, Shared, ViewQueue
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
@@ -69,15 +70,37 @@ def test_full_queue_refuses_work_until_a_job_has_finished() -> None:
     assert sys.getswitchinterval() == interval_s, "the interval is short only during background work"
 
 
-def test_value_is_reused_until_it_expires() -> None:
-    now_s = [0.0]
+def test_callers_of_one_view_share_its_computation_and_the_queue_rests_after_it() -> None:
+    cost_s, snapshot = 0.01, AsyncMock(side_effect=("first", "second"))
 
-    async def read_clock() -> float:
-        return now_s[0]
+    def compute(state: object) -> tuple[object, float]:
+        until_s = time.thread_time() + cost_s
+        while time.thread_time() < until_s:
+            pass
+        return state, time.monotonic()
 
-    async def scenario() -> None:
-        shared = Shared(read_clock, lambda: now_s[0], reuse_s=1.0)
-        for now_s[0], expected in ((5.0, 5.0), (5.9, 5.0), (6.0, 6.0)):
-            assert await shared.get() == expected
+    async def test() -> None:
+        with contextlib.closing(ViewQueue("test", snapshot, is_limited=True)) as queue:
+            ((state, end_s),) = set(await asyncio.gather(*(queue.run("status", compute) for _ in range(100))))
+            next_state, begin_s = await queue.run("other", lambda state: (state, time.monotonic()))
+        assert (state, next_state) == ("first", "second")
+        assert begin_s - end_s > cost_s * REST * 0.9
 
-    asyncio.run(scenario())
+    asyncio.run(test())
+
+
+def test_view_is_dropped_only_when_all_its_callers_have_left() -> None:
+    async def test() -> None:
+        may_start, computed = asyncio.Event(), list[str]()
+        with contextlib.closing(ViewQueue("test", may_start.wait, is_limited=True)) as queue:
+            running, abandoned, impatient, patient = (
+                asyncio.create_task(queue.run(key, lambda _, key=key: computed.append(key))) for key in "abcc"
+            )
+            await asyncio.sleep(0)
+            abandoned.cancel()
+            impatient.cancel()
+            may_start.set()
+            await asyncio.gather(running, patient)
+        assert computed == ["a", "c"]
+
+    asyncio.run(test())

@@ -308,17 +308,9 @@ class SampleHistory(TopologyHistory):
         return json.dumps({"begin_ms": now_ms - HISTORY_MS, "end_ms": now_ms, "columns": counts, "gaps": []})
 
 
-async def respond(render: Callable[[], str]) -> web.Response:
-    """Respond with the result of a function, or with status 400 if it raises a QueryError."""
-    try:
-        return web.Response(text=render())
-    except QueryError as error:
-        return web.Response(status=400, text=f"{error}\n")
-
-
 async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
     """Serve a network on a loopback port (0 for any); call `is_served` with the port, and stop when it returns."""
-    page = WebUiRoutes(EventStream(network), SampleHistory(network), respond)
+    page = WebUiRoutes(EventStream(network), SampleHistory(network))
     app = web.Application()
     for method, path, handler, _ in page.routes():
         app.router.add_route(method, path, guarded(handler, "127.0.0.1"))

@@ -7,7 +7,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 
 from adapters.agent.web_ui import event_stream as hubs
-from adapters.agent.web_ui.event_stream import CLIENTS_MAX, QUEUE_MAX, SHARE_MAX, Client, EventStream
+from adapters.agent.web_ui.event_stream import CLIENTS_MAX, QUEUE_MAX, SHARE_MAX, Client, DrawMap, EventStream
 from core.views.topology_map.snapshot import Section
 
 
@@ -22,6 +22,9 @@ class FakeTopology:
 
     def revision(self) -> object:
         return self.revision_now
+
+    async def view(self, compute: Callable[[DrawMap], object]) -> object:
+        return compute(self.picture)
 
     def picture(self) -> Mapping[str, Section]:
         self.renders += 1
@@ -54,8 +57,8 @@ def run(test: Callable[[FakeTopology, EventStream], Awaitable[None]]) -> None:
     asyncio.run(body())
 
 
-def join_client(hub: EventStream) -> Client:
-    client = hub.join()
+async def join_client(hub: EventStream) -> Client:
+    client = await hub.join()
     assert client is not None
     return client
 
@@ -69,17 +72,17 @@ async def next_event(client: Client) -> tuple[str, dict[str, object]]:
 def test_client_receives_a_snapshot_and_then_diffs() -> None:
     async def test(topology: FakeTopology, hub: EventStream) -> None:
         topology.add("a")
-        client = join_client(hub)
+        client = await join_client(hub)
         name, snapshot = await next_event(client)
         assert (name, list(snapshot["picture"]["containers"])) == ("picture", ["a"])  # type: ignore[call-overload,index]
         topology.add("b")
-        hub.refresh()
+        await hub.refresh()
         name, change = await next_event(client)
         assert name == "change"
         assert change["seq"] == snapshot["seq"] + 1  # type: ignore[operator]
         assert list(change["changes"]["containers"]["put"]) == ["b"]  # type: ignore[call-overload,index]
         assert [line["text"] for line in change["news"]] == ["b on p is attached with no address"]  # type: ignore[index,union-attr]
-        late = join_client(hub)
+        late = await join_client(hub)
         _, snapshot = await next_event(late)
         assert (snapshot["seq"], len(snapshot["news"])) == (change["seq"], 1), "a late client gets recent changes"  # type: ignore[arg-type]
 
@@ -88,13 +91,13 @@ def test_client_receives_a_snapshot_and_then_diffs() -> None:
 
 def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> None:
     async def test(topology: FakeTopology, hub: EventStream) -> None:
-        slow, quick = join_client(hub), join_client(hub)
+        slow, quick = await join_client(hub), await join_client(hub)
         await next_event(slow)
         await next_event(quick)
         seqs = []
         for number in range(3 * QUEUE_MAX):
             topology.add(f"c{number}")
-            hub.refresh()
+            await hub.refresh()
             seqs.append((await next_event(quick))[1]["seq"])
             assert len(slow.waiting) <= QUEUE_MAX
         assert seqs == list(range(seqs[0], seqs[0] + 3 * QUEUE_MAX))  # type: ignore[call-overload,operator]
@@ -102,7 +105,7 @@ def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> N
         name, snapshot = await next_event(slow)
         assert (name, snapshot["seq"], slow.resyncs) == ("picture", seqs[-1], 1)
         topology.add("last")
-        hub.refresh()
+        await hub.refresh()
         assert (await next_event(slow))[1]["seq"] == snapshot["seq"] + 1  # type: ignore[operator]
 
     run(test)
@@ -110,23 +113,23 @@ def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> N
 
 def test_a_client_beyond_the_limit_is_refused_until_one_leaves() -> None:
     async def test(_topology: FakeTopology, hub: EventStream) -> None:
-        clients = [join_client(hub) for _ in range(CLIENTS_MAX)]
-        assert hub.join() is None
+        clients = [await join_client(hub) for _ in range(CLIENTS_MAX)]
+        assert await hub.join() is None
         hub.leave(clients[3])
-        assert hub.join() is not None
+        assert await hub.join() is not None
 
     run(test)
 
 
 def test_unchanged_map_is_rendered_only_at_the_redraw_interval() -> None:
     async def test(topology: FakeTopology, hub: EventStream) -> None:
-        join_client(hub)
+        await join_client(hub)
         for _ in range(3):
             topology.now_s += 1
-            hub.refresh()
+            await hub.refresh()
         assert topology.renders == 1
         topology.now_s += hubs.REDRAW_S
-        hub.refresh()
+        await hub.refresh()
         assert topology.renders == 2, "state outside the facts may have changed"
 
     run(test)
@@ -134,14 +137,26 @@ def test_unchanged_map_is_rendered_only_at_the_redraw_interval() -> None:
 
 def test_map_is_rendered_one_extra_time_after_a_change() -> None:
     async def test(topology: FakeTopology, hub: EventStream) -> None:
-        join_client(hub)
+        await join_client(hub)
         topology.add("a")
-        hub.refresh()
+        await hub.refresh()
         topology.now_s += 1
-        hub.refresh()
+        await hub.refresh()
         topology.now_s += 1
-        hub.refresh()
+        await hub.refresh()
         assert topology.renders == 3
+
+    run(test)
+
+
+def test_request_and_new_client_get_a_change_although_the_budget_is_spent() -> None:
+    async def test(topology: FakeTopology, hub: EventStream) -> None:
+        topology.cost_s = 1_000
+        await join_client(hub)
+        topology.add("a")
+        assert list(json.loads(await hub.now())["containers"]) == ["a"]
+        _, snapshot = await next_event(await join_client(hub))
+        assert list(snapshot["picture"]["containers"]) == ["a"]  # type: ignore[call-overload,index]
 
     run(test)
 
@@ -153,7 +168,7 @@ def test_rendering_stays_within_its_cpu_budget() -> None:
         for number in range(1_000):
             topology.now_s += 0.2 - 1
             topology.add(f"c{number}")
-            hub.now() if number % 2 else hub.leave(join_client(hub))
+            await hub.refresh()
         share = topology.spent_s / (topology.now_s - begin_s)
         assert 0.8 * SHARE_MAX < share < 1.1 * SHARE_MAX
 

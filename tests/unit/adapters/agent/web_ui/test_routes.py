@@ -10,9 +10,8 @@ import pytest
 from aiohttp import ClientPayloadError, ClientSession, ClientTimeout, web
 
 from adapters.agent.http.cross_site import HEADERS, guarded
-from adapters.agent.http.history_text import QueryError
 from adapters.agent.web_ui import routes as paths
-from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.event_stream import DrawMap, EventStream
 from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from core.config import Config
@@ -31,6 +30,9 @@ class FakeTopology:
     def revision(self) -> object:
         return self.count
 
+    async def view(self, compute: Callable[[DrawMap], object]) -> object:
+        return compute(self.picture)
+
     def picture(self) -> Mapping[str, Section]:
         return {
             "host": {"me": {"peer": "p"}},
@@ -44,18 +46,11 @@ class FakeTopology:
         return {}
 
 
-async def respond(render: Callable[[], str]) -> web.Response:
-    try:
-        return web.Response(text=render())
-    except QueryError as error:
-        return web.Response(status=400, text=f"{error}\n")
-
-
 def run(test: Test) -> None:
     async def body() -> None:
         topology = FakeTopology()
         hub = EventStream(topology, spent_s=lambda: 0.0)
-        page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None), respond)
+        page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None))
         app = web.Application()
         for method, path, handler, _ in page.routes():
             app.router.add_route(method, path, guarded(handler, "127.0.0.1"))

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 from adapters.agent.runtimes.docker.plugin_queries import PluginQueries
+from adapters.agent.status_reader import StatusReader
 from core.containers.description import STOPPED
 from core.events import ContainerMissing
+from core.types import Instant
 from tests.unit.adapters.agent.http.route_requests import call
+from tests.unit.adapters.agent.http.served import FakeBackend
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import HIGH
 
 
 def keys(replica: object, route: str) -> list[str] | int:
-    status, text = asyncio.run(call(PluginQueries(replica), f"GET /docker/{route}"))
+    queries = PluginQueries(replica, StatusReader(replica, FakeBackend(), None, ()))
+    status, text = asyncio.run(call(queries, f"GET /docker/{route}"))
     return list(json.loads(text)) if status == 200 else status
 
 
@@ -35,9 +40,9 @@ def test_only_running_services_of_other_hosts_whose_data_must_be_unique_are_list
     host.describe("old", STOPPED, is_member=True, project="shop", service="old", has_volume=True)
     assert keys(host.replica, "data-elsewhere") == []
     mesh = SimpleNamespace(in_sync=False)
-    other = SimpleNamespace(
-        facts=host.replica.facts, config=SimpleNamespace(peer=HIGH), mesh=mesh, describe=host.replica.describe
-    )
+    snapshot = host.replica.snapshot(Instant(0, 0))
+    snapshot.context.config = replace(snapshot.context.config, peer=HIGH)
+    other = SimpleNamespace(mesh=mesh, snapshot=lambda _: snapshot)
     assert keys(other, "data-elsewhere") == 503
     mesh.in_sync = True
     assert keys(other, "data-elsewhere") == ["shop/db"]
