@@ -10,10 +10,10 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Sequence
-from http import HTTPStatus
 
 from adapters.discovery.api import API_VERSION, EVENTS, Catalogue, Response, error, event, route_of
-from adapters.shared.http_message import HeadError, read_request
+from adapters.shared.http_message import HeadError
+from adapters.shared.http_server import receive_request, response_head
 from core.ordered_set import OrderedSet
 
 CONNECTIONS_MAX, STREAMS_MAX = 64, 64
@@ -83,10 +83,9 @@ class Server:
     async def _serve_request(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
         """Serve one request; return whether the connection stays open."""
         try:
-            request = read_request(await reader.readuntil(b"\r\n\r\n"))
-        except (HeadError, asyncio.LimitOverrunError) as problem:
-            why = problem if isinstance(problem, HeadError) else f"it has more than {HEAD_SIZE_MAX} bytes"
-            writer.write(_encoded(error(400, f"invalid request: {why}"), keeps_open=False))
+            request = await receive_request(reader, HEAD_SIZE_MAX)
+        except HeadError as problem:
+            writer.write(_encoded(error(400, f"invalid request: {problem}"), keeps_open=False))
             return False
         path = route_of(request.path)
         self._connections.discard(writer)
@@ -127,10 +126,7 @@ def _encoded(response: Response, *, keeps_open: bool, has_body: bool = True) -> 
 
 
 def _head(status: int, kind: str, *fields: str) -> bytes:
-    first = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}"
-    return "\r\n".join(
-        (first, f"Api-Version: {API_VERSION}", "Ostype: linux", f"Content-Type: {kind}", *fields, "", "")
-    ).encode()
+    return response_head(status, f"Api-Version: {API_VERSION}", "Ostype: linux", f"Content-Type: {kind}", *fields)
 
 
 def _chunk(data: bytes) -> bytes:

@@ -11,17 +11,27 @@ import asyncio
 import contextlib
 import json
 import socket
+import traceback
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from pathlib import Path
-
-from aiohttp import web
 
 from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.agent_client import UNAVAILABLE, AgentError
+from adapters.shared.http_message import HEAD_SIZE_MAX, PIECE_SIZE, HeadError, Request
+from adapters.shared.http_server import (
+    BodyTooLargeError,
+    Receive,
+    closing_response,
+    discard_input,
+    receive_body,
+    receive_request,
+)
 from adapters.shared.peer_credentials import peer_pid
 from core.log_level import LogLevel, WriteLog
+from core.ordered_set import OrderedSet
 
 BODY_SIZE_MAX = 1024 * 1024
 """Bytes. The longest requests of Docker contain lists of a container's ports."""
@@ -29,13 +39,13 @@ READ_S = 5.0
 """The timeout for reading a request body. Docker is local and sends it immediately."""
 HEAD_S = 5.0
 """The timeout for reading the request headers."""
-LINGER_S = 0.5
-"""How long a rejected request is drained, so that the client can read the response."""
 CONNECTIONS_MAX = 512
 """Maximum concurrent connections. Docker opens one for each container that is starting or stopping."""
 LEAVE_S = 30.0
 """The drain timeout after another process has taken over. Requests to the agent have shorter timeouts."""
-LEAVE_POLL_S = 0.05
+STOP_S = 2.0
+"""The drain timeout without a successor."""
+MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
 
 Method = Callable[[Body], Awaitable[Body]]
 
@@ -82,7 +92,7 @@ class PluginServer:
         self._path = path
         self._methods = methods
         self._log = log
-        self._runner: web.AppRunner | None = None
+        self._connections: OrderedSet[asyncio.Task[None]] = OrderedSet()
         self._server: asyncio.Server | None = None
         self._inode = 0
         self.on_client: Callable[[int], None] = lambda _: None
@@ -94,57 +104,71 @@ class PluginServer:
 
     async def start(self, listener: socket.socket) -> None:
         """Serve requests on a socket that listens at `path`."""
-        app = web.Application(client_max_size=BODY_SIZE_MAX)
-        app.router.add_post("/{method}", self._handle)
-        # Each connection carries one request. Otherwise Docker might send one to a process that is being replaced.
-        self._runner = web.AppRunner(
-            app, access_log=None, keepalive_timeout=0, lingering_time=LINGER_S, shutdown_timeout=1.0
-        )
-        await self._runner.setup()
         with contextlib.suppress(FileNotFoundError):
             self._inode = self._path.stat().st_ino
-        self._server = await asyncio.get_running_loop().create_unix_server(self._protocol, sock=listener)
+        # Unlike `start_unix_server` in Python 3.13, this never removes the socket file, which a successor may serve.
+        self._server = await asyncio.start_server(self._accept, sock=listener, limit=HEAD_SIZE_MAX)
 
     async def close(self, *, has_successor: bool = False) -> None:
-        """Stop listening. With a successor, drain open requests; without one, remove the socket file."""
+        """Stop listening, and drain open requests. Without a successor, remove the socket file."""
         assert self._server is not None, "it was started"
-        assert self._runner is not None, "it was started"
         if not has_successor:
             with contextlib.suppress(FileNotFoundError):
                 if self._path.stat().st_ino == self._inode:
                     self._path.unlink()
         self._server.close()
-        if has_successor:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LEAVE_S):
-                    while self._runner.server is not None and self._runner.server.connections:
-                        await asyncio.sleep(LEAVE_POLL_S)
-        await self._runner.cleanup()
+        # A connection that has just been accepted reaches `_accept` in the next iteration of the event loop.
+        await asyncio.sleep(0)
+        if self._connections:
+            await asyncio.wait(tuple(self._connections), timeout=LEAVE_S if has_successor else STOP_S)
+        for connection in self._connections:
+            connection.cancel()
 
-    def _protocol(self) -> asyncio.BaseProtocol:
-        assert self._runner is not None, "it was started"
-        server = self._runner.server
-        assert server is not None, "it was set up"
-        if len(server.connections) >= CONNECTIONS_MAX:
+    def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if len(self._connections) >= CONNECTIONS_MAX:
             self._log(LogLevel.WARNING, f"refusing a request of Docker: {CONNECTIONS_MAX} others are in progress")
-            return _Rejecting()
-        protocol = server()
-        _Deadline(protocol)
-        return protocol
+            writer.close()
+            return
+        connection = asyncio.create_task(self._serve(reader, writer))
+        self._connections.add(connection)
+        connection.add_done_callback(self._connections.discard)
 
-    async def _handle(self, request: web.Request) -> web.Response:
-        name = request.match_info["method"]
-        method = self._methods.get(name)
-        if method is None:
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Serve one request. On a persistent connection, Docker might send one to a process that is being replaced."""
+        receive = partial(reader.read, PIECE_SIZE)
+        # A client that disconnects, or sends no headers in time, gets no response.
+        with contextlib.closing(writer), contextlib.suppress(OSError, EOFError):
+            client_pid = peer_pid(writer.get_extra_info("socket"))
+            try:
+                async with asyncio.timeout(HEAD_S):
+                    request = await receive_request(reader, HEAD_SIZE_MAX)
+                response = await self._respond(request, receive, client_pid)
+            except HeadError as error:
+                response = _failure(PluginError(f"invalid request: {error}"))
+            writer.write(response)
+            writer.write_eof()
+            await discard_input(receive)
+
+    async def _respond(self, request: Request, receive: Receive, client_pid: int) -> bytes:
+        """Read a request's body, and return the response. Raises: HeadError, EOFError, OSError."""
+        name = request.path.removeprefix("/")
+        if request.method != "POST":
+            return _failure(PluginError("the plugin accepts only POST requests", 405))
+        if name not in self._methods:
             return _failure(PluginError(f"unknown method {name[:80]}", 404))
-        if (connection := request.get_extra_info("socket")) is not None:
-            with contextlib.suppress(OSError):
-                # It fails if the client has disconnected.
-                self.on_client(peer_pid(connection))
+        self.on_client(client_pid)
         try:
             async with asyncio.timeout(READ_S):
-                body = _parse(await request.read())
-            return _response(200, await method(body))
+                body, _ = await receive_body(receive, request.length, BODY_SIZE_MAX)
+        except BodyTooLargeError:
+            return _failure(PluginError(f"{name}: the request body has more than {BODY_SIZE_MAX} bytes", 413))
+        except TimeoutError:
+            return _failure(PluginError(f"{name}: the request body was not received within {READ_S:g} s", 408))
+        return await self._call_driver(name, body)
+
+    async def _call_driver(self, name: str, body: bytes) -> bytes:
+        try:
+            return _response(200, await self._methods[name](_parse(body)))
         except PluginError as error:
             self._log(LogLevel.WARNING, f"{name}: {error}")
             self.on_refused()
@@ -155,30 +179,10 @@ class PluginServer:
             self.on_unanswered()
             # Docker interprets 404 as an unimplemented method.
             return _failure(PluginError(str(error), UNAVAILABLE if error.status == UNAVAILABLE else 400))
-        except web.HTTPRequestEntityTooLarge:
-            return _failure(PluginError(f"{name}: the request body has more than {BODY_SIZE_MAX} bytes", 413))
-        except TimeoutError:
-            return _failure(PluginError(f"{name}: the request body was not received within {READ_S:g} s", 408))
-
-
-class _Rejecting(asyncio.Protocol):
-    """Closes a connection at once, because there are too many."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        transport.close()
-
-
-class _Deadline:
-    """Closes a connection if the request headers do not arrive in time."""
-
-    def __init__(self, protocol: web.RequestHandler) -> None:
-        self._protocol = protocol
-        asyncio.get_running_loop().call_later(HEAD_S, self._expire)
-
-    def _expire(self) -> None:
-        # Without a current request, the client has sent nothing, or only part of the headers.
-        if self._protocol._current_request is None and self._protocol.transport is not None:
-            self._protocol.transport.close()
+        except Exception as error:
+            # Without a response, Docker would keep its locks and repeat the request.
+            self._log(LogLevel.ERROR, f"{name}: {traceback.format_exc()}")
+            return _failure(PluginError(f"{name} failed unexpectedly: {error!r}; the agent's log has the details", 500))
 
 
 def _parse(raw: bytes) -> Body:
@@ -194,14 +198,10 @@ def _parse(raw: bytes) -> Body:
     return body
 
 
-def _failure(error: PluginError) -> web.Response:
+def _failure(error: PluginError) -> bytes:
     # Docker reads errors of network drivers from `Err`, and those of IPAM drivers from `Error`.
     return _response(error.status, {"Err": str(error), "Error": str(error)})
 
 
-def _response(status: int, body: Body) -> web.Response:
-    response = web.Response(
-        status=status, body=json.dumps(body).encode(), content_type="application/vnd.docker.plugins.v1.2+json"
-    )
-    response.force_close()
-    return response
+def _response(status: int, body: Body) -> bytes:
+    return closing_response(status, MEDIA_TYPE, json.dumps(body).encode())

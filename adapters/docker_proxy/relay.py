@@ -22,22 +22,18 @@ from adapters.shared.http_message import (
     HeadError,
     Request,
     Response,
-    decoded,
     head_end,
     read_request,
     read_response,
 )
+from adapters.shared.http_server import BodyTooLargeError, closing_response, discard_input, receive_body
 
 MESSAGE_SIZE_MAX = 8 * 1024 * 1024
 """The maximum size of a buffered body, in bytes. Docker itself limits most to 4 MiB."""
 AHEAD_SIZE_MAX = 64 * 1024
 """How many bytes of pipelined requests are read ahead before reading pauses."""
-LEAVE_S = 0.5
-"""How long input is drained before a connection is closed (lingering close), as in Go's HTTP server."""
 LOOK_S = 1.0
 """The interval between checks of whether the other side of a half-closed connection has disconnected."""
-REASONS = {400: "Bad Request", 404: "Not Found", 413: "Request Entity Too Large", 500: "Internal Server Error"}
-REASONS |= {409: "Conflict", 502: "Bad Gateway", 503: "Service Unavailable"}
 
 
 class Rejected(Exception):
@@ -73,8 +69,7 @@ Connect = Callable[[], Awaitable[Stream]]
 def error_response(status: int, message: str) -> bytes:
     """Return an error response in the daemon's format."""
     body = json.dumps({"message": message}).encode() + b"\n"
-    head = f"HTTP/1.1 {status} {REASONS.get(status, 'Error')}\r\nContent-Type: application/json\r\n"
-    return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
+    return closing_response(status, "application/json", body)
 
 
 class Relay:
@@ -115,12 +110,9 @@ class Relay:
             await self._linger()
 
     async def _linger(self) -> None:
-        """Half-close and drain the client. Closing with unread input would reset it and discard the response."""
+        """Half-close and drain the client."""
         await self._client.end()
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
-                while await self._client.receive():
-                    pass
+        await discard_input(self._client.receive)
 
     async def _relay_message(self) -> bool:
         """Relay one request and its response; return whether the connection can be reused."""
@@ -279,19 +271,14 @@ class Relay:
 
     async def _read_body(self, source: Stream, length: int) -> bytes:
         """Read a complete body. Raises: Rejected if it is too long, Disconnected."""
-        body, buffer = Body(length), bytearray()
-        while not body.is_complete:
-            data = await source.receive()
-            if not data:
-                if body.ends_with_connection:
-                    break
-                raise Disconnected
-            size = body.take(data)
-            source.push_back(data[size:])
-            buffer += data[:size]
-            if len(buffer) > MESSAGE_SIZE_MAX:
-                raise Rejected(413, f"the body is longer than {MESSAGE_SIZE_MAX} bytes")
-        return decoded(bytes(buffer)) if length == CHUNKED else bytes(buffer)
+        try:
+            body, surplus = await receive_body(source.receive, length, MESSAGE_SIZE_MAX)
+        except BodyTooLargeError as error:
+            raise Rejected(413, str(error)) from error
+        except EOFError as error:
+            raise Disconnected from error
+        source.push_back(surplus)
+        return body
 
     async def _next_head(self) -> bytes:
         """Return the next request's head; empty when either side has closed the idle connection."""

@@ -5,11 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import random
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from adapters.docker_plugin import server
+from adapters.docker_plugin.network_driver import NetworkDriver
+from adapters.docker_plugin.request_fields import Body
 from tests.unit.adapters.docker_plugin.playback import PluginHarness, docker_request
 
 BODIES = [
@@ -96,6 +100,84 @@ def test_oversized_body_and_unknown_or_oversized_path_are_rejected(tmp_path: Pat
             assert b" 400 " in (await plugin.raw(b"POST /" + b"x" * 100_000 + b" HTTP/1.1\r\n\r\n"))[:20]
 
     asyncio.run(scenario())
+
+
+CHUNKED_HEAD = b"POST /NetworkDriver.Join HTTP/1.1\r\nHost: \r\nTransfer-Encoding: chunked\r\n\r\n"
+
+
+def test_chunked_request_is_decoded_however_it_is_split(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def echo(_driver: NetworkDriver, body: Body) -> Body:
+        return body
+
+    monkeypatch.setattr(NetworkDriver, "join", echo)
+    request = CHUNKED_HEAD + b'5;name=value\r\n{"Net\r\nD\r\nworkID": "n"}\r\n0\r\nChecksum: 1\r\n\r\n'
+
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            for piece_size in (1, 2, 7, len(request)):
+                monkeypatch.setattr(server, "PIECE_SIZE", piece_size)
+                assert await plugin.send(request) == (200, {"NetworkID": "n"})
+
+    asyncio.run(scenario())
+
+
+def test_malformed_or_oversized_chunks_and_other_http_methods_are_rejected(tmp_path: Path) -> None:
+    chunk = b"400\r\n" + b" " * 1024 + b"\r\n"
+
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            assert (await plugin.send(CHUNKED_HEAD + b"two\r\n{}\r\n0\r\n\r\n"))[0] == 400
+            assert (await plugin.send(CHUNKED_HEAD + chunk * (server.BODY_SIZE_MAX // 1024 + 1)))[0] == 413
+            assert (await plugin.send(b"GET /Plugin.Activate HTTP/1.1\r\n\r\n"))[0] == 405
+
+    asyncio.run(scenario())
+
+
+def test_unexpected_error_of_a_driver_is_logged_and_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def fail(_driver: NetworkDriver, _body: Body) -> Body:
+        raise OSError("too many open files")
+
+    monkeypatch.setattr(NetworkDriver, "join", fail)
+
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            status, response = await plugin.call("NetworkDriver.Join")
+            assert status == 500
+            assert "too many open files" in response["Err"]
+            assert "Traceback" in plugin.notes[-1]
+
+    asyncio.run(scenario())
+
+
+def test_request_in_progress_is_completed_after_a_handover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    started, may_finish = asyncio.Event(), asyncio.Event()
+
+    async def slow(_driver: NetworkDriver, _body: Body) -> Body:
+        started.set()
+        await may_finish.wait()
+        return {}
+
+    monkeypatch.setattr(NetworkDriver, "join", slow)
+
+    async def scenario() -> None:
+        plugin = PluginHarness(tmp_path)
+        await plugin.start()
+        call = asyncio.create_task(plugin.call("NetworkDriver.Join"))
+        await started.wait()
+        closing = asyncio.create_task(plugin.server.close(has_successor=True))
+        await asyncio.wait((closing,), timeout=0.05)
+        assert not closing.done()
+        may_finish.set()
+        assert await call == (200, {})
+        await closing
+        assert plugin.path.exists()
+
+    asyncio.run(scenario())
+
+
+def test_plugin_process_does_not_load_aiohttp() -> None:
+    program = "import sys, adapters.docker_plugin.__main__; print(*sys.modules)"
+    assert "aiohttp" not in subprocess.check_output((sys.executable, "-c", program), text=True).split()
 
 
 def test_idle_clients_and_clients_over_the_connection_limit_are_disconnected(
