@@ -1,4 +1,4 @@
-"""Hosts that run an earlier release are upgraded one by one, and lose no packet, DNS record or recording."""
+"""Hosts with an earlier release are upgraded one by one, and lose no packet, connection, DNS record or recording."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from core.defaults import DNS_SERVER
 from core.events import AttachRequested, OpsDone
 from core.formats.recording import Recording
 from core.version import VERSION
+from datapath.bpf import syscall, tc_filters
 from datapath.netns import run_in
 from datapath.sleeve.aead import AEGIS, CHACHA
 from tests.kernel.packets_each_ms import Pings
@@ -42,6 +43,11 @@ NAME = f"wnur{os.getpid()}"
 PASSWORDS = {"fastdp": "", "sleeve": "correct horse battery"}
 CPU_FLAGS = {"A": "aes avx", "B": "aes"}
 """Up to 0.9.0, the sleeve between these CPUs used AEGIS."""
+MEMORY_KIB = {"A": 986_000, "B": 2_010_000}
+"""Up to 0.11.0, these hosts had a map of flows with `FLOWS_MAX` entries. Now they create smaller ones."""
+FLOWS_MAX = 131_072
+LOW_PORT, HIGH_PORT = 80, 65_000
+"""Server ports below and above the clients' ports. A host that has lost a flow takes the lower port for the server."""
 
 
 @pytest.fixture(
@@ -83,11 +89,14 @@ def helper_modules(host: str) -> list[str]:
 
 
 def prefix(host: str, transport: str, directory: Path) -> tuple[str, ...]:
-    """Return the prefix for a command that starts an agent: the host's CPU flags, and the password."""
+    """Return the prefix for a command that starts an agent: the host's CPU flags and memory, and the password."""
     cpu_info = directory / f"cpuinfo-{host}"
     cpu_info.write_text(f"flags: {CPU_FLAGS[host]}\n")
+    memory_info = directory / f"meminfo-{host}"
+    memory_info.write_text(f"MemTotal: {MEMORY_KIB[host]} kB\n")
+    script = 'mount --bind "$0" /proc/cpuinfo && mount --bind "$1" /proc/meminfo && shift && exec "$@"'
     env = ("env", f"WEAVE_PASSWORD={PASSWORDS[transport]}") if PASSWORDS[transport] else ()
-    return ("unshare", "--mount", "sh", "-c", 'mount --bind "$0" /proc/cpuinfo && exec "$@"', str(cpu_info), *env)
+    return ("unshare", "--mount", "sh", "-c", script, str(cpu_info), str(memory_info), *env)
 
 
 def start_network(lab: Lab, old_weave: str, transport: str, directory: Path) -> str:
@@ -107,6 +116,56 @@ def start_network(lab: Lab, old_weave: str, transport: str, directory: Path) -> 
 def upgrade(lab: Lab, host: str, transport: str, directory: Path) -> None:
     assert f" -> {VERSION}" in run(lab, host, *prefix(host, transport, directory), "weave", "upgrade", "--force")
     wait_for_transport(lab, transport)
+
+
+def downgrade(lab: Lab, host: str, old_weave: str, directory: Path) -> None:
+    assert f"{VERSION} -> " in run(lab, host, *prefix(host, "fastdp", directory), old_weave, "upgrade", "--force")
+    wait_for_transport(lab, "fastdp")
+
+
+def deny_connections_from(lab: Lab, weave: str, address: str, directory: Path) -> None:
+    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "all-but-one"}}
+    rule = {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": [f"{address}/32"]}}]}
+    (directory / "policy").write_text(json.dumps({**head, "spec": {"podSelector": {}, "ingress": [rule]}}))
+    run(lab, "B", weave, "policy", "apply", str(directory / "policy"))
+
+
+def allow_only_replies_from_b(lab: Lab, weave: str, address: str, directory: Path) -> str:
+    """Apply a policy that lets `a` connect to `b` at this address, but not the reverse. Return the address of `a`."""
+    client = json.loads(run(lab, "A.a", "ip", "-j", "route", "get", address))[0]["prefsrc"]
+    deny_connections_from(lab, weave, address, directory)
+    eventually(lambda: lab.run("B.b", "ping", "-c1", "-W1", client).returncode == 1)
+    return str(client)
+
+
+@contextmanager
+def open_connection(lab: Lab, address: str, port: int) -> Iterator[tuple[socket.socket, socket.socket]]:
+    """Connect from `a` to `b`, and yield the client's and the server's socket."""
+    client_path, server_path = str(lab.namespace("A", "a").path), str(lab.namespace("B", "b").path)
+    with (
+        run_in(server_path, lambda: socket.create_server((address, port))) as listener,
+        run_in(client_path, lambda: socket.create_connection((address, port), SLOW_TIMEOUT_S)) as client,
+        listener.accept()[0] as server,
+    ):
+        server.settimeout(SLOW_TIMEOUT_S)
+        yield client, server
+
+
+def assert_is_open(client: socket.socket, server: socket.socket) -> None:
+    for sender, receiver in ((server, client), (client, server)):
+        sender.sendall(b"x")
+        assert receiver.recv(1) == b"x"
+
+
+def flow_capacity(lab: Lab, host: str) -> int:
+    """Return the capacity of the map of flows that a host's attached programs use."""
+    path = str(lab.namespace(host).path)
+    maps = run_in(path, lambda: tc_filters.attached_maps(socket.if_nametoindex("vxlan-6784")))
+    try:
+        return syscall.map_shape(maps["flows"])[3]
+    finally:
+        for fd in maps.values():
+            os.close(fd)
 
 
 def look_up_until(stop: threading.Event, namespace: Path) -> list[list[str]]:
@@ -139,10 +198,7 @@ def test_pings_lookups_and_a_policy_survive_an_upgrade_and_its_change_of_cipher(
     stranger = run(lab, "A", old_weave, "attach", str(lab.namespace("A", "denied").path))
     run(lab, "A", old_weave, "expose")
     eventually(lambda: lab.run("A.denied", "ping", "-c1", "-W1", address).returncode == 0)
-    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "all-but-one"}}
-    rule = {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": [f"{stranger}/32"]}}]}
-    (tmp_path / "policy").write_text(json.dumps({**head, "spec": {"podSelector": {}, "ingress": [rule]}}))
-    run(lab, "B", old_weave, "policy", "apply", str(tmp_path / "policy"))
+    deny_connections_from(lab, old_weave, stranger, tmp_path)
     eventually(lambda: lab.run("A.denied", "ping", "-c1", "-W1", address).returncode == 1)
 
     allowed, denied = (Pings(str(lab.namespace("A", name).path), address) for name in ("a", "denied"))
@@ -183,3 +239,42 @@ def test_a_rolling_upgrade_loses_nothing(lab: Lab, old_weave: str, tmp_path: Pat
     for host in "AB":
         expected = ["adapters.agent", "adapters.dns_server", "datapath.sleeve"]
         eventually(lambda host=host, expected=expected: helper_modules(host) == expected, "no old process remains")
+
+
+@pytest.mark.parametrize("old_weave", [VERSION_0_11_0], indirect=True)
+def test_small_hosts_with_a_policy_keep_their_connections_through_an_upgrade_and_back(
+    lab: Lab, old_weave: str, tmp_path: Path
+) -> None:
+    address = start_network(lab, old_weave, "fastdp", tmp_path)
+    client_address = allow_only_replies_from_b(lab, old_weave, address, tmp_path)
+    allowed = Pings(str(lab.namespace("A", "a").path), address)
+    with open_connection(lab, address, HIGH_PORT) as connection, ExitStack() as stack:
+        allowed.begin()
+        stack.callback(allowed.end)
+        for host in "BA":
+            upgrade(lab, host, "fastdp", tmp_path)
+            assert_is_open(*connection)
+        assert lab.run("B.b", "ping", "-c1", "-W1", client_address).returncode == 1
+        assert [flow_capacity(lab, host) for host in "AB"] == [FLOWS_MAX, FLOWS_MAX]
+        downgrade(lab, "A", old_weave, tmp_path)
+        assert_is_open(*connection)
+    assert allowed.sent > 100
+    assert allowed.lost == 0
+
+
+@pytest.mark.parametrize("old_weave", [VERSION_0_11_0], indirect=True)
+def test_a_small_map_of_flows_is_kept_until_a_downgrade_which_ordinary_connections_survive(
+    lab: Lab, old_weave: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = start_network(lab, "weave", "fastdp", tmp_path)
+    assert flow_capacity(lab, "A") < flow_capacity(lab, "B") < FLOWS_MAX
+    client_address = allow_only_replies_from_b(lab, "weave", address, tmp_path)
+    with open_connection(lab, address, HIGH_PORT) as connection:
+        monkeypatch.setitem(MEMORY_KIB, "A", 8_000_000)
+        upgrade(lab, "A", "fastdp", tmp_path)
+        assert_is_open(*connection)
+    with open_connection(lab, address, LOW_PORT) as connection:
+        downgrade(lab, "A", old_weave, tmp_path)
+        assert flow_capacity(lab, "A") == FLOWS_MAX
+        assert_is_open(*connection)
+    assert lab.run("B.b", "ping", "-c1", "-W1", client_address).returncode == 1
