@@ -67,26 +67,38 @@ class FrameSender:
         self._too_big_replies = icmp.PacketTooBigReplies()
 
     def send(self, size: int) -> None:
-        """Send the frame in the encoder's buffer."""
-        if not self._send_small(size):
-            self._send_frame(size)
-            self._flush()
+        """Send the frame that the C code has left in the encoder's buffer. Raises: as `read`."""
+        neighbour = self._tunnels.by_number.get(frame.small_via(self._encoder.frame.view))
+        if neighbour is not None and neighbour.stream is not None:
+            # The C code bundles only frames for UDP. It returns those for a stream one at a time.
+            self._send_with_pending(size)
+        else:
+            self._send_alone(size)
 
     def read(self) -> None:
         """Send one or more pending frames. Raises: OSError if the TAP device is gone."""
+        if size := self._read():
+            self._send_with_pending(size)
+
+    def _send_with_pending(self, size: int) -> None:
+        """Send the frame in the encoder's buffer, and those that are queued behind it. This never waits for a frame."""
         if self._single_frames:
             self._single_frames -= 1
-            size = self._read()
-            if size:
-                self.send(size)
+            self._send_alone(size)
             return
-        for count in range(FRAMES_MAX):
+        self._send_frame(size)
+        for count in range(1, FRAMES_MAX):
             size = self._read()
             if size == 0:
                 self._single_frames = SINGLE_FRAMES * (count == 1)
                 break
             self._send_frame(size)
         self._flush()
+
+    def _send_alone(self, size: int) -> None:
+        if not self._send_small(size):
+            self._send_frame(size)
+            self._flush()
 
     def _read(self) -> int:
         """Read a frame; return its size, 0 when there is none."""
@@ -103,10 +115,14 @@ class FrameSender:
         third of the time."""
         number = frame.small_via(self._encoder.frame.view)
         neighbour = self._tunnels.by_number.get(number)
-        if neighbour is None or neighbour.stream is not None or not frame.L3_AT <= size <= SMALL_MAX:
+        if neighbour is None or not frame.L3_AT <= size <= SMALL_MAX:
             return False
-        neighbour.endpoint.send_one(self._encoder.seal_frame(neighbour.sending, size))
-        self.ordinary_to = number
+        datagram = self._encoder.seal_frame(neighbour.sending, size)
+        if neighbour.stream is None:
+            neighbour.endpoint.send_one(datagram)
+            self.ordinary_to = number
+        else:
+            self._send(neighbour, len(datagram), len(datagram))
         return True
 
     def _send_frame(self, size: int) -> None:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import random
+import socket
 
 import pytest
 
 from datapath.sleeve import frame
+from datapath.sleeve.encoder import CAPACITY_MAX
 from datapath.sleeve.frame_receiver import FrameReceiver
-from datapath.sleeve.frame_sender import FrameSender
-from datapath.sleeve.neighbour import SLEEVE
+from datapath.sleeve.frame_sender import FRAMES_MAX, SINGLE_FRAMES, FrameSender
+from datapath.sleeve.neighbour import SLEEVE, Neighbour
+from datapath.sleeve.stream import Stream
 from tests.unit.datapath.sleeve.fake_worker import FakeWorker
 from tests.unit.datapath.sleeve.loopback_end import NUMBER, End
 from tests.unit.datapath.sleeve.neighbour_pair import World
@@ -38,6 +41,39 @@ def test_single_and_batched_frames_arrive_exactly_once_and_in_order(ends: tuple[
     assert delivered == sent
     assert reads < len(sent), "some frames were batched"
     assert (drops, worker.connected, worker.icmp_errors) == ([], [], [])
+
+
+def test_queued_frames_share_a_record_of_a_stream_and_a_single_one_does_not_wait(
+    ends: tuple[End, End], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    local, remote = ends
+    sender = FrameSender(local.tap.fileno(), local.encoder, local.tunnels, local.streams, FakeWorker(), pytest.fail)
+    near, far = socket.socketpair()
+    far.setblocking(False)
+    local.neighbour.stream, incoming = Stream(near, b"", 0), Stream(far, b"", 0)
+    incoming.is_proved = True
+    local.neighbour.sending.capacity = CAPACITY_MAX
+    monkeypatch.setattr(Neighbour, "by_stream", True)
+    rng = random.Random(3)
+
+    def records_for_burst(count: int) -> int:
+        frames = [small_frame(rng, rng.randint(1, 900)) for _ in range(count)]
+        for data in frames:
+            local.kernel.send(data)
+        while local.is_readable(local.tap):
+            # The C code reads one frame, and leaves it to Python.
+            sender.send(local.tap.recv_into(local.encoder.frame.view))
+        remote.frames.clear()
+        records = list(incoming.receive(remote.decoder.inbox))
+        for record in records:
+            remote.decoder.open(*record)
+        assert remote.frames == frames
+        return len(records)
+
+    with near, far:
+        assert records_for_burst(FRAMES_MAX + 2) == 2
+        assert records_for_burst(1) == 1
+        assert records_for_burst(SINGLE_FRAMES + 20) == SINGLE_FRAMES + 1
 
 
 def test_untagged_frames_and_super_frames_can_be_interleaved_with_small_frames(ends: tuple[End, End]) -> None:
