@@ -105,7 +105,7 @@ def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
                 network_of(labs["ours"], "ours", "B"),
                 network_of(labs["ours"], "two hops", "C"),
             ]
-            paths += [_sleeve(labs[name], name) for name in IN_USER_SPACE]
+            paths += [userspace_network(labs[name], name) for name in IN_USER_SPACE]
             yield tuple(paths), labs["ours"]
     finally:
         remove_hosts()
@@ -202,7 +202,7 @@ def network_of(lab: Lab, name: str, host: str) -> Network:
     return Network(name, str(source.path), str(target.path), address, cables)
 
 
-def _sleeve(lab: Lab, name: str) -> Network:
+def userspace_network(lab: Lab, name: str) -> Network:
     """Wait until the userspace datapath uses the expected transport. Raises: RuntimeError on timeout."""
     network = network_of(lab, name, "B")
     word = "encrypted" if "--password" in LAUNCH[name] else "unencrypted"

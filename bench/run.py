@@ -54,6 +54,7 @@ from bench.peers import peers
 from bench.policies import policies_figures
 from bench.size import IS_SMALLEST, sized
 from bench.small_host import small_host_figures
+from bench.stream import stream_figures
 from bench.table import agent_lines, networks_table
 
 ROUNDS = sized(5, smallest=1)
@@ -88,6 +89,8 @@ def main() -> int:
             agent = measure_agent(lab)
         print("Network policy", flush=True)
         agent.update(policies_figures(Path(directory)))
+    print("Transport stream", flush=True)
+    agent.update(stream_figures())
     print("Memory and disk writes", flush=True)
     agent.update(small_host_figures())
     print("Metered lines", flush=True)

@@ -17,6 +17,11 @@ VERSION_0_10_0 = "da7dc5c9"
 VERSION_0_11_0 = "99c593f9"
 
 
+def has_release(commit: str) -> bool:
+    """Return whether this checkout has a release's commit. A shallow clone does not."""
+    return subprocess.run(("git", "-C", ROOT, "cat-file", "-e", commit), capture_output=True).returncode == 0
+
+
 def released_weave(commit: str, directory: Path) -> str:
     """Unpack a release into `directory`, and return the path of its `weave` command. Skips in a shallow clone."""
     subprocess.run(("tar", "-x", "-C", directory), input=released_archive(commit), check=True)
