@@ -53,7 +53,7 @@ class Relays(Component):
 
     def settings(self) -> dict[str, RelaySettings]:
         """Return the settings of each local endpoint that has a relay."""
-        return self._pushed.copy()
+        return {holder: settings for holder, settings in self._pushed.items() if settings is not None}
 
     def facts_changed(self) -> None:
         """Push the changes. O(members of the changed containers' networks), for each relay that depends on them."""
