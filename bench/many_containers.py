@@ -3,8 +3,9 @@
     python -m bench.many_containers [HOSTS] [CONTAINERS]    # as root; the defaults are 1,000 and 30,000
 
 The agent runs in one network namespace. This program runs in a second one, acts as the agent's only peer, and gossips
-the state of all other hosts, which are synthetic (`bench.made_up_network`). The results are CPU times, so other load on
-the machine has little effect on them.
+the state of all other hosts, which are synthetic (`bench.made_up_network`). Half of them run Compose projects, and the
+others pods. The results are CPU times, so other load on the machine has little effect on them. A stall is the CPU time
+that the agent uses between receiving a heartbeat and answering it.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ ATTACHES = 100
 QUIET_S, QUIET_MS = 3, 40
 """A step is complete once the host uses less than `QUIET_MS` of CPU time within `QUIET_S`."""
 STEP_MAX_S = 600
+VIEWS = ("metrics", "healthz", "hosts", "report", "picture")
+PING_INTERVAL_S = 0.05
 LAB = """
 [lab]
 name = "many{pid}"
@@ -71,7 +74,9 @@ class Measurement:
 
     def __init__(self, lab: Lab, hosts: int = HOSTS, containers: int = CONTAINERS) -> None:
         self._lab = lab
-        self._network = MadeUpNetwork(PeerName(peer_name(lab.file.name, "A")), hosts, containers)
+        self._network = MadeUpNetwork(
+            PeerName(peer_name(lab.file.name, "A")), hosts, containers, docker_hosts=hosts // 2
+        )
         self._neighbour = Neighbour(self._network, f"{lab.address('A', 'B')}:6783")
 
     async def run(self) -> None:
@@ -103,16 +108,35 @@ class Measurement:
             for is_up in (False, True):
                 self._neighbour.send(Deltas((self._network.write(1, put(key, replace(LINK, established=is_up))),)))
                 await asyncio.sleep(QUIET_S)
-        for command in (("weave", "report"), ("weave", "status")):
-            async with self._step(" ".join(command)):
-                await self._do(*command)
-        for path in ("metrics", "picture"):
-            async with self._step(f"GET /{path}"):
-                await self._do("curl", "-sSf", "--noproxy", "*", f"http://127.0.0.1:6784/{path}")
+        await self._views()
         await self._do("weave", "stop")
         async with self._step("start from the journal"):
             await self._do(*self._lab.launch_command("A"))
             await self._until_last_name_resolves()
+
+    async def _views(self) -> None:
+        for command in (("weave", "report"), ("weave", "status")):
+            async with self._step(" ".join(command)):
+                await self._do(*command)
+        async with self._step("weave status on a terminal"):
+            await self._do("script", "--quiet", "--return", "--command", "weave status", "/dev/null")
+        for path in ("metrics", "picture"):
+            async with self._step(f"GET /{path}"):
+                await self._get(path)
+        stall_ms, path = max([(await self._longest_stall_ms(path), path) for path in VIEWS])
+        print(f"{f'longest stall (GET /{path})':36}{stall_ms:9.1f} ms", flush=True)
+
+    async def _longest_stall_ms(self, path: str) -> float:
+        agent, longest_ns = self._pid("adapters.agent"), 0
+        view = asyncio.create_task(self._get(path))
+        async with asyncio.timeout(STEP_MAX_S):
+            while not view.done():
+                before_ns = processor_ns(agent)
+                await self._neighbour.ping()
+                longest_ns = max(longest_ns, processor_ns(agent) - before_ns)
+                await asyncio.sleep(PING_INTERVAL_S)
+        await view
+        return longest_ns / 1e6
 
     @asynccontextmanager
     async def _step(self, name: str, count: int = 1) -> AsyncIterator[None]:
@@ -126,13 +150,13 @@ class Measurement:
                 if (self._spent_ms() - after).total() < QUIET_MS:
                     break
         spent = after - before
-        agent, names = (
-            next(pid for pid in after if module in Path(f"/proc/{pid}/cmdline").read_text())
-            for module in ("adapters.agent", "adapters.dns_server")
-        )
+        agent, names = self._pid("adapters.agent"), self._pid("adapters.dns_server")
         peak_mb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{agent}/status").read_text())[0]) / 1024
         times = f"{spent[agent] / count:9.1f} ms{spent[names] / count:11.1f} ms"
         print(f"{name:36}{times}{sum(map(memory_mb, after)):13.0f} MB{peak_mb:13.0f} MB", flush=True)
+
+    def _pid(self, module: str) -> int:
+        return next(pid for pid in self._spent_ms() if module in Path(f"/proc/{pid}/cmdline").read_text())
 
     def _spent_ms(self) -> Counter[int]:
         spent = Counter[int]()
@@ -144,6 +168,11 @@ class Measurement:
                 # The process has exited.
                 continue
         return spent
+
+    async def _get(self, path: str) -> None:
+        # No traffic reaches the synthetic hosts, so 503 is a valid result of the health check.
+        flags = "-sS" if path == "healthz" else "-sSf"
+        await self._do("curl", flags, "--noproxy", "*", f"http://127.0.0.1:6784/{path}")
 
     async def _do(self, *args: str) -> None:
         done = await asyncio.to_thread(self._lab.run, "A", *args)
