@@ -74,6 +74,42 @@ def test_incremental_index_equals_rebuilt_index_for_any_sync_schedule(
         assert facts.peers() == rebuilt.peers()
 
 
+@given(st.lists(st.tuples(st.sampled_from(PEERS), st.integers(1, 2), changes, st.booleans()), max_size=20))
+@settings(max_examples=100, deadline=None)
+def test_cached_summaries_equal_fresh_ones_in_the_index_and_in_its_snapshots(
+    history: list[tuple[str, int, Change, bool]],
+) -> None:
+    kinds = (LinkRecord, ShortIdRecord)
+    source, facts, snapshots = Store(), FactIndex(ME), []
+    for peer, incarnation, change, is_read in history:
+        origin = ME if peer == ME.peer else Origin(peer, incarnation)
+        facts.absorb(origin, source.write(origin, [change]).facts)
+        rebuilt = FactIndex(ME)
+        for origin in source.origins():
+            rebuilt.absorb(origin, source.delta_for(origin, 0).facts)
+        fresh = [{peer: dict(rebuilt.of(peer, kind)) for peer in rebuilt.peers()} for kind in kinds]
+        snapshots.append((facts.snapshot(), fresh))
+        # The oldest comes first, so that a late reader has its chance to spoil the caches of the others.
+        for index, expected in (*snapshots, (facts, fresh)) if is_read else ():
+            assert [index.summaries(kind, dict) for kind in kinds] == expected
+
+
+def test_summary_is_computed_again_only_for_the_host_and_kind_that_have_changed() -> None:
+    source, facts = Store(), FactIndex(ME)
+
+    def write(peer: str, change: Change) -> None:
+        facts.absorb(Origin(peer, 1), source.write(Origin(peer, 1), [change]).facts)
+
+    for peer in PEERS:
+        write(peer, put("id", ShortIdRecord(1)))
+    before = facts.snapshot().summaries(ShortIdRecord, dict)
+    for peer in PEERS:
+        write(peer, put("link", LinkRecord("x:1", True, True, "t")))
+    write("c", put("id", ShortIdRecord(2)))
+    after = facts.snapshot().summaries(ShortIdRecord, dict)
+    assert [peer for peer in after if after[peer] is not before[peer]] == ["c"]
+
+
 @given(st.lists(st.tuples(st.sampled_from(PEERS), st.integers(0, 3)), max_size=12))
 @settings(max_examples=200, deadline=None)
 def test_own_short_id_agrees_with_the_peer_table_and_a_recomputation(claims: list[tuple[str, int]]) -> None:

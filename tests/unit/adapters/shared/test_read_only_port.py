@@ -12,6 +12,7 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
+from adapters.shared import read_only_port
 from adapters.shared.agent_process import write_options
 from core.events import NameAdd, SetWorkload
 from tests.unit.adapters.command.served_network import Result, Weave, free_port, serving, troubled_host
@@ -107,3 +108,14 @@ def test_closed_port_or_another_program_is_not_taken_for_the_agent(weave: Weave)
         finally:
             server.shutdown()
             thread.join()
+
+
+def test_busy_agent_is_asked_again_and_not_reported_as_missing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    busy = (503, b"too many pending requests")
+    responses = [busy, busy, busy, (200, b"0.12.0"), busy, (200, b"[]"), busy, busy]
+    monkeypatch.setenv("WEAVE_HTTP_ADDR", f"127.0.0.1:{free_port()}")
+    monkeypatch.setattr(read_only_port, "RETRY_DELAYS_S", (0,))
+    monkeypatch.setattr(read_only_port, "exchange", lambda *_, **__: responses.pop(0))
+    with pytest.raises(read_only_port.Unavailable, match="is busy; try again later"):
+        read_only_port.get(str(tmp_path), "/hosts", None)
+    assert [read_only_port.get(str(tmp_path), "/hosts", None) for _ in range(2)] == [(200, b"[]"), busy]
