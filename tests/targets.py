@@ -94,6 +94,7 @@ TARGETS = {
         "tests/docker/test_saved_config.py::test_upgrade_from_0_6_0",
         "tests/docker/test_saved_config.py::test_upgrade_of_a_0_6_0",
         "tests/kernel/agents/test_lock.py::test_a_host_of_an_earlier_release",
+        "tests/kernel/agents/test_upgrade_from_release.py::test_a_small_map_of_flows",
         # Migration from Weave Net, which needs a second Kubernetes cluster.
         "tests/docker/test_import.py",
         "tests/docker/test_live_import.py",
