@@ -30,6 +30,18 @@ def test_rule_overrides_a_catch_all_but_no_explicit_drop(bridge: str) -> None:
 
 
 @in_new_namespace
+def test_packets_stay_marked_for_a_chain_that_iptables_cannot_list() -> None:
+    run("iptables-nft -P FORWARD ACCEPT")
+    run(f"iptables-nft {BLOCK}")
+    assert not iptables_accept.is_needed((4,))
+    run("nft add rule ip filter FORWARD reject")
+    assert iptables_accept.is_needed((4,))
+    before = run("nft list ruleset")
+    iptables_accept.ensure((4,), *iptables_accept.marked("weave"))
+    assert run("nft list ruleset") == before
+
+
+@in_new_namespace
 def test_rule_behind_a_new_catch_all_is_moved_before_it() -> None:
     rule = iptables_accept.within("weave")
     run("iptables-nft -P FORWARD DROP")
