@@ -54,6 +54,11 @@ def running_pid(runtime: Path, name: str = PID) -> int | None:
     return pid if is_alive(pid) and _start_time(pid) == started else None
 
 
+def has_died(runtime: Path) -> bool:
+    """Return whether the last agent crashed or was killed. One that exits in order removes its PID file."""
+    return running_pid(runtime) is None and os.path.exists(runtime / PID)
+
+
 def write_pid(runtime: Path, name: str = PID, pid: int | None = None) -> None:
     """Write a process's PID and start time to a PID file; by default this process's, to the agent's file."""
     number = os.getpid() if pid is None else pid
@@ -71,6 +76,12 @@ def last_options(runtime: Path) -> list[str]:
     options, all_options = _read_options(runtime / OPTIONS), _read_options(runtime / ALL_OPTIONS)
     # Otherwise an earlier release has run since.
     return all_options if newer_options.split(all_options)[0] == options else options
+
+
+def record_crash(runtime: Path) -> None:
+    """Empty the agent's PID file, so that the agent counts as dead even before its process has exited."""
+    if (runtime / PID).exists():
+        os.truncate(runtime / PID, 0)
 
 
 def remove_pid(runtime: Path) -> None:

@@ -20,10 +20,11 @@ from pathlib import Path
 
 from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
+from adapters.agent.doctor.helper_ports import is_held_by_helper
 from adapters.agent.runtimes.cni import install
 from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, send_request
-from adapters.shared.agent_process import MARKER, last_options, running_pid
+from adapters.shared.agent_process import LOG, MARKER, has_died, last_options, running_pid
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.resolv_conf import servers_of
@@ -76,7 +77,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             text = f"the process is running, but does not respond on {settings.socket}"
             yield Finding(ERROR, "agent", text, f"unless it is still starting, {RESTART}")
         else:
-            yield Finding(WARNING, "agent", str(error), launch_advice(settings.data))
+            yield _absent_agent(settings, error)
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
@@ -86,6 +87,15 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
+
+
+def _absent_agent(settings: Settings, error: AgentError) -> Finding:
+    advice = launch_advice(settings.data)
+    if not has_died(settings.runtime):
+        return Finding(WARNING, "agent", str(error), advice)
+    logs = f"{settings.runtime / LOG}, 'journalctl -u weave' or 'dmesg'"
+    text = "weave is not running: the agent crashed or was killed"
+    return Finding(ERROR, "agent", text, f"{advice}; for the cause, see {logs}")
 
 
 def _running_agent(settings: Settings) -> Iterator[Finding]:
@@ -166,13 +176,13 @@ def _ports(settings: Settings) -> Iterator[Finding]:
     config, is_in_use = settings.config, False
     for name, host, port, option in _required_ports(settings):
         why = _bind_error(socket.SOCK_STREAM if name == "TCP" else socket.SOCK_DGRAM, host, port)
-        if why:
+        if why and not is_held_by_helper(name.lower(), port):
             is_in_use = True
             advice = f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or use 'weave set {option}'"
             yield Finding(ERROR, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
     if not is_in_use:
         yield Finding(
-            OK, "ports", f"TCP and UDP {config.port}, UDP {config.vxlan_port} and the loopback ports are free"
+            OK, "ports", f"TCP and UDP {config.port}, UDP {config.vxlan_port} and the loopback ports are available"
         )
 
 

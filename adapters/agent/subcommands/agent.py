@@ -15,6 +15,7 @@ from adapters.shared.agent_process import (
     EXIT_RUNNING,
     LaunchError,
     end,
+    record_crash,
     remove_pid,
     running_pid,
     write_options,
@@ -49,8 +50,10 @@ def agent(args: list[str]) -> int:
     remember(settings.runtime, os.environ)
     try:
         status = main.run(start, ready_fd)
-    finally:
-        remove_pid(settings.runtime)
+    except Exception:
+        record_crash(settings.runtime)
+        raise
+    remove_pid(settings.runtime)
     if settings.config.is_node and uninstall.is_removed(os.environ):
         uninstall.remove_runtime_config(os.environ)
         remove_all(settings)

@@ -8,6 +8,7 @@ from adapters.agent.children.handover import stop_processes
 from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.subcommands import docker_containers
 from adapters.agent.wiring import cleanup
+from adapters.shared.agent_process import has_died, remove_pid
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE
 from adapters.shared.last_launch import last_settings, record_data_directory
@@ -20,6 +21,8 @@ def stop(_args: list[str]) -> int:
     # A previous agent's sleeve runs until its successor is ready, and the agent may have exited before that.
     cleanup.stop_leftovers(runtime)
     stop_processes(runtime)
+    if has_died(runtime):
+        remove_pid(runtime)
     try:
         docker_containers.restore_dns_servers(last_settings())
     except Failure as error:
@@ -32,6 +35,8 @@ def reset(_args: list[str]) -> int:
     # The port and the bridge may not be the defaults.
     settings = last_settings()
     remove_all(settings)
+    if has_died(settings.runtime):
+        remove_pid(settings.runtime)
     (settings.data / STATIC_ADDRESSES_FILE).unlink(missing_ok=True)
     record_data_directory(None, os.environ)
     docker_containers.release(settings)

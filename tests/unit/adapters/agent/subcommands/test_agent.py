@@ -10,7 +10,7 @@ import pytest
 from adapters.agent.__main__ import main
 from adapters.agent.lifecycle import startup
 from adapters.agent.lifecycle.startup import Start
-from adapters.shared.agent_process import EXIT_RUNNING, running_pid, write_pid
+from adapters.shared.agent_process import EXIT_RUNNING, has_died, running_pid, write_pid
 from adapters.shared.options.settings import Settings
 from tests.unit.adapters.agent.host_settings import host_settings
 
@@ -42,7 +42,7 @@ def test_second_agent_exits_with_its_own_status_and_leaves_the_pid_file(
     assert (main(["agent"]), running_pid(settings.runtime)) == (EXIT_RUNNING, os.getpid())
 
 
-def test_pid_file_exists_while_the_agent_runs_and_is_removed_after_a_crash(
+def test_pid_file_exists_while_the_agent_runs_and_records_a_crash(
     settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def crash(*_: object) -> int:
@@ -52,3 +52,12 @@ def test_pid_file_exists_while_the_agent_runs_and_is_removed_after_a_crash(
     with pytest.raises(RuntimeError, match=f"running as {os.getpid()}"):
         main(["agent"])
     assert running_pid(settings.runtime) is None
+    assert has_died(settings.runtime)
+
+
+@pytest.mark.parametrize("status", [0, 1])
+def test_agent_that_stops_or_refuses_to_start_has_not_died(
+    settings: Settings, status: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("adapters.agent.main.run", lambda *_: status)
+    assert (main(["agent"]), has_died(settings.runtime)) == (status, False)
