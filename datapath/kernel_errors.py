@@ -30,6 +30,7 @@ TRANSIENT: tuple[int, ...] = (errno.EBUSY, errno.EAGAIN, errno.ENOBUFS, errno.EN
 TRANSIENT += (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EMFILE, errno.ENFILE, errno.ETIMEDOUT)
 TRANSIENT += (errno.ENXIO, errno.ESTALE)
 """Errors that may not recur on a retry."""
+BLOCKED_ESP = "update the kernel first, because many hosts block the ESP modules to avoid a vulnerability"
 HINTS = {
     errno.EPERM: "run the agent as root",
     errno.EACCES: "run the agent as root",
@@ -38,8 +39,12 @@ HINTS = {
     errno.ENOENT: "start the container, or attach it again",
     errno.EADDRINUSE: "find the process that uses the UDP port with 'ss -ulnp', or set another port with --port",
     errno.EEXIST: "remove or rename the conflicting object",
-    errno.ENOSYS: "load the modules esp4 and gcm (CONFIG_INET_ESP, CONFIG_CRYPTO_GCM); the sleeve is used for now",
-    errno.EPROTONOSUPPORT: "load the modules nf_tables (CONFIG_NF_TABLES_INET), xfrm_user and esp4 (CONFIG_INET_ESP)",
+    errno.ENOSYS: (
+        f"load the modules esp4 and gcm (CONFIG_INET_ESP, CONFIG_CRYPTO_GCM); {BLOCKED_ESP}; the sleeve is used for now"
+    ),
+    errno.EPROTONOSUPPORT: (
+        f"load the modules nf_tables (CONFIG_NF_TABLES_INET), xfrm_user and esp4 (CONFIG_INET_ESP); {BLOCKED_ESP}"
+    ),
     errno.ENOPKG: "install the nftables package, built with JSON support",
     errno.ENOEXEC: "upgrade the nftables package: old versions crash on sets that newer ones have created",
     errno.EKEYREVOKED: "no action needed: new keys are negotiated automatically",

@@ -13,6 +13,7 @@ from core.kernel.objects import EspCipher
 from datapath.bpf import syscall
 from datapath.devices import bridge_and_vxlan, tap
 from datapath.firewall import overlay_firewall
+from datapath.kernel_errors import BLOCKED_ESP
 from datapath.netlink import changes, interfaces, xfrm
 from datapath.netlink.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
 
@@ -95,7 +96,7 @@ def why_no_esp() -> str:
     except OSError as error:
         return (
             f"this kernel has no ESP with AES-GCM ({error.strerror}): load the modules esp4 and gcm, "
-            "or enable CONFIG_XFRM_USER, CONFIG_INET_ESP and CONFIG_CRYPTO_GCM"
+            f"or enable CONFIG_XFRM_USER, CONFIG_INET_ESP and CONFIG_CRYPTO_GCM; {BLOCKED_ESP}"
         )
     if not overlay_firewall.can_match_esp(TRIAL_PORT):
         return "nftables cannot match IPsec packets: load the module nft_xfrm (CONFIG_NFT_XFRM)"
