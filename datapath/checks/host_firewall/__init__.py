@@ -1,0 +1,1 @@
+"""Reads other programs' firewall rules, and evaluates them to give advice. The agent never acts on the result."""
