@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from core.health.diagnostic import WARNING, Finding
-from datapath.firewall import iptables_accept
+from datapath.checks.host_firewall import paths
+from datapath.checks.host_firewall.decision import FAMILY_VERSIONS, Answer, decide
+from datapath.checks.host_firewall.reader import read_ruleset
+from datapath.checks.host_firewall.rules import Ruleset, Table
 from datapath.firewall.agent_ports import RUNTIME_BRIDGE
 from datapath.netlink.interfaces import Interface, interfaces, with_default_route
 
@@ -20,12 +23,8 @@ GUEST_KINDS = ("tun", "veth")
 """The kinds of the ports of virtual machines, and of containers."""
 NIC_NAME = re.compile(r"eth\d|en[opsx]")
 """If the host is a container itself, its NIC is a veth with such a name."""
-VERDICTS = ("ACCEPT", "DROP", "REJECT")
-NEUTRAL_OPTIONS = ("-m", "--comment", "--reject-with", "--physdev-is-bridged")
-"""The options of a rule that exclude no bridged frame."""
-
-Rule = dict[str, tuple[bool, str]]
-"""For each option of an iptables rule: whether it is negated, and its value."""
+PROXMOX_BRIDGE, PROXMOX_PATTERN = re.compile(r"fwbr\d+i\d+"), "fwbr+"
+"""Proxmox puts each guest with a firewall behind a bridge of its own, which a veth pair connects to the LAN's."""
 
 
 def guest_findings(own_bridge: str) -> Iterator[Finding]:
@@ -34,17 +33,19 @@ def guest_findings(own_bridge: str) -> Iterator[Finding]:
     others = [link for link in links if link.kind == "bridge" and link.name != own_bridge]
     others = [link for link in others if not RUNTIME_BRIDGE.fullmatch(link.name)]
     routed = with_default_route([link.index for link in others]) if others else ()
-    bridges = [link.name for link in others if joins_uplink_and_guests(link, links, routed)]
+    bridges = {link.name: link.name for link in others if joins_uplink_and_guests(link, links, routed)}
+    bridges |= {link.name: PROXMOX_PATTERN for link in others if PROXMOX_BRIDGE.fullmatch(link.name)}
     if not bridges:
         return
-    tables = {program: iptables_accept.filter_table(program) for program, _ in iptables_accept.chains((4, 6))}
-    for bridge in bridges:
-        if programs := [program for program, table in tables.items() if drops_bridged_frames(table, bridge)]:
+    tables = [table for table in read_ruleset().tables if table.name == "filter" and table.program != "nft"]
+    for pattern in dict.fromkeys(bridges.values()):
+        names = [name for name in bridges if bridges[name] == pattern]
+        if programs := [table.program for table in tables if any(drops_bridged_frames(table, name) for name in names)]:
             text = (
-                f"the guests on the bridge {bridge} lose the LAN once a container has started on one of weavenet's "
+                f"the guests on the bridge {pattern} lose the LAN once a container has started on one of weavenet's "
                 "Docker networks: Docker then filters bridged traffic, and the FORWARD chain drops theirs"
             )
-            yield Finding(WARNING, "firewall", text, _remedy(bridge, programs))
+            yield Finding(WARNING, "firewall", text, _remedy(pattern, programs))
 
 
 def joins_uplink_and_guests(bridge: Interface, links: Sequence[Interface], routed: Collection[int]) -> bool:
@@ -55,56 +56,24 @@ def joins_uplink_and_guests(bridge: Interface, links: Sequence[Interface], route
     return bool(guests) and has_uplink
 
 
-def drops_bridged_frames(table: Sequence[str], bridge: str) -> bool:
-    """Return whether a filter table, as printed by `iptables -S`, drops what passes between the ports of a bridge.
+def drops_bridged_frames(table: Table, bridge: str) -> bool:
+    """Return whether a table of iptables drops what passes between the ports of a bridge.
 
     Rules that concern only some of that traffic, such as one port or established connections, are skipped.
     """
-    chains: dict[str, list[Rule]] = {}
-    for rule in (_parse(line) for line in table if line.startswith("-A ")):
-        chains.setdefault(rule.pop("-A")[1], []).append(rule)
-    verdict = _verdict(chains, iptables_accept.CHAIN, bridge)
-    return verdict != "ACCEPT" if verdict else f"-P {iptables_accept.CHAIN} DROP" in table
-
-
-def _verdict(chains: Mapping[str, Sequence[Rule]], chain: str, bridge: str) -> str:
-    """Return one of `VERDICTS`; empty if the chain returns. The kernel allows no loops among chains."""
-    for rule in chains.get(chain, ()):
-        if not all(_matches(option, *setting, bridge) for option, setting in rule.items()):
-            continue
-        _, target = rule.get("-j") or rule.get("-g") or (False, "")
-        verdict = target if target in VERDICTS else _verdict(chains, target, bridge)
-        if verdict or target == "RETURN" or "-g" in rule:
-            return verdict
-    return ""
-
-
-def _matches(option: str, is_negated: bool, value: str, bridge: str) -> bool:
-    """Return whether one option of a rule holds for all frames within a bridge."""
-    if option in ("-i", "-o"):
-        return (bridge.startswith(value[:-1]) if value.endswith("+") else bridge == value) != is_negated
-    if option in ("--ctstate", "--state"):
-        return ("NEW" in value.split(",")) != is_negated
-    return option in ("-j", "-g", *NEUTRAL_OPTIONS) and not is_negated
-
-
-def _parse(line: str) -> Rule:
-    rule: Rule = {}
-    # A comment may contain anything.
-    words = re.sub(r'"(\\.|[^"\\])*"', "text", line).split()
-    for before, word, after in zip(("", *words), words, (*words[1:], ""), strict=False):
-        if word.startswith("-"):
-            rule[word] = before == "!", after
-    return rule
+    frames = paths.bridged(bridge, FAMILY_VERSIONS[table.family])
+    return decide(Ruleset((table,)), frames, by_default=True).answer is Answer.BLOCKED
 
 
 def _remedy(bridge: str, programs: Sequence[str]) -> str:
-    commands = [
-        shlex.join((program, "-w", "-I", "FORWARD", "-i", bridge, "-o", bridge, "-j", "ACCEPT")) for program in programs
-    ]
+    # Proxmox filters its guests in the same chain, and a rule at the top would disable that.
+    position = "-A" if bridge == PROXMOX_PATTERN else "-I"
+    rule = (position, "FORWARD", "-i", bridge, "-o", bridge, "-j", "ACCEPT")
+    commands = [shlex.join((program, "-w", *rule)) for program in programs]
     unit = f"forward-{re.sub(r'[^A-Za-z0-9_.-]', '_', bridge)}.service"
+    after = "pve-firewall.service pve-guests.service" if bridge == PROXMOX_PATTERN else "network.target"
     lines = (
-        *("[Unit]", "After=network.target", "[Service]", "Type=oneshot"),
+        *("[Unit]", f"After={after}", "[Service]", "Type=oneshot"),
         *(f"ExecStart={command}" for command in commands),
         *("[Install]", "WantedBy=multi-user.target"),
     )

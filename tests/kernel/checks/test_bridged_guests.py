@@ -27,6 +27,10 @@ for machine in 1:eth0 2:vnet0; do
 done
 echo 1 >/proc/sys/net/bridge/bridge-nf-call-iptables; iptables-nft -P FORWARD DROP
 """
+PROXMOX_FIREWALL = """
+ip link add fwbr100i0 up type bridge; ip link set vnet0 master fwbr100i0
+ip link add fwpr100p0 master br0 up type veth peer name fwln100i0; ip link set fwln100i0 master fwbr100i0 up
+"""
 
 
 def after_boot(*commands: str) -> tuple[bool, str]:
@@ -38,10 +42,20 @@ def after_boot(*commands: str) -> tuple[bool, str]:
     return answer == "yes", advice.strip()
 
 
-def test_commands_of_the_advised_unit_restore_the_lan_and_end_the_warning() -> None:
-    is_reached, advice = after_boot()
+def unit_commands(advice: str) -> list[str]:
+    return re.findall(r"'ExecStart=([^']+)'", advice)
+
+
+@pytest.mark.parametrize("setup", ["", PROXMOX_FIREWALL], ids=["plain", "proxmox"])
+def test_commands_of_the_advised_unit_restore_the_lan_and_end_the_warning(setup: str) -> None:
+    is_reached, advice = after_boot(setup)
     assert not is_reached
-    assert after_boot(*re.findall(r"'ExecStart=([^']+)'", advice)) == (True, "")
+    assert after_boot(setup, *unit_commands(advice)) == (True, "")
+
+
+def test_advice_keeps_the_firewall_of_a_proxmox_guest_in_effect() -> None:
+    setup = (PROXMOX_FIREWALL, "iptables-nft -A FORWARD -m physdev --physdev-in fwln+ -p icmp -j DROP")
+    assert after_boot(*setup, *unit_commands(after_boot(*setup)[1])) == (False, "")
 
 
 @pytest.mark.parametrize("name", ["weave", "docker0"])

@@ -7,13 +7,20 @@ from types import SimpleNamespace
 import pytest
 
 from datapath.checks.bridged_guests import drops_bridged_frames, joins_uplink_and_guests
+from datapath.checks.host_firewall.iptables_parser import parse_table, split_tables
 
 DOCKER = """\
--P FORWARD DROP
+:FORWARD DROP
+:DOCKER-USER -
 -A FORWARD -j DOCKER-USER
 -A FORWARD -j DOCKER-FORWARD
 -A DOCKER-FORWARD -o br0 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
 -A DOCKER-FORWARD -i docker0 -j ACCEPT"""
+
+
+def drops(lines: list[str]) -> bool:
+    listing = split_tables("\n".join(("*filter", *lines)))["filter"]
+    return drops_bridged_frames(parse_table(listing, family="ip", name="filter", program="iptables-nft"), "br0")
 
 
 @pytest.mark.parametrize(
@@ -51,9 +58,9 @@ def test_bridge_needs_an_uplink_and_a_guest(name: str, ports: str, has_default_r
     ],
 )
 def test_only_a_rule_for_all_of_the_bridges_traffic_helps(rules: str, is_dropped: bool) -> None:
-    assert drops_bridged_frames(f"{DOCKER}\n{rules}".splitlines(), "br0") == is_dropped
+    assert drops(f"{DOCKER}\n{rules}".splitlines()) == is_dropped
 
 
 def test_chain_that_accepts_by_default_drops_only_with_a_final_rule() -> None:
-    assert not drops_bridged_frames(["-P FORWARD ACCEPT"], "br0")
-    assert drops_bridged_frames(["-P FORWARD ACCEPT", "-A FORWARD -j REJECT --reject-with icmp-host-prohibited"], "br0")
+    assert not drops([":FORWARD ACCEPT"])
+    assert drops([":FORWARD ACCEPT", "-A FORWARD -j REJECT --reject-with icmp-host-prohibited"])
