@@ -114,6 +114,11 @@ def multicast_tools() -> Path:
     return _unpacked("bookworm", "multicast", MULTICAST_TOOLS, with_dependencies=True)
 
 
+def ufw() -> Path:
+    """Return a directory with ufw. Raises: UnavailableError."""
+    return _unpacked("bookworm", "ufw", ("ufw",), with_dependencies=False)
+
+
 def prometheus() -> Path:
     """Return a directory with Prometheus of Debian 12 and its promtool. Raises: UnavailableError."""
     return _unpacked("bookworm", "prometheus", ("prometheus",), with_dependencies=False)

@@ -11,6 +11,7 @@ import ctypes
 import errno
 import json
 import os
+import re
 import shutil
 import socket
 import time
@@ -49,6 +50,8 @@ CLOCK_MIN_S = 1_735_689_600
 TIMEX_SIZE, STATUS_OFFSET, UNSYNCHRONISED = 208, 40, 0x40
 """Size of `struct timex` on 64-bit machines, offset of `status` in it, and its bit `STA_UNSYNC`. Source:
 linux/timex.h."""
+OUTBOUND_CONNECTION = re.compile(r"^-> +\S+ +established\b", re.MULTILINE)
+"""A row of `/status/connections`, whose columns are stable. `/peers` lacks the direction, and `/report` is large."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 RESTART = "run 'weave stop', then 'weave launch --resume'"
@@ -63,6 +66,15 @@ def effective_settings(settings: Settings) -> Settings:
     connected = [item["Address"] for item in router["Connections"] if item["State"] == "established"]
     config = replace(settings.config, targets=tuple(connected or router["Targets"]), has_password=router["Encryption"])
     return replace(settings, config=config)
+
+
+def needs_inbound_connections(settings: Settings) -> bool:
+    """Return whether an agent is running without an outbound connection, so that its peers must connect to it."""
+    try:
+        table = send_request(settings.socket, "GET", "/status/connections", timeout_s=TIMEOUT_S)
+    except AgentError:
+        return False
+    return OUTBOUND_CONNECTION.search(table) is None
 
 
 def host_findings(settings: Settings) -> Iterator[Finding]:

@@ -132,7 +132,7 @@ def lacking() -> tuple[str, ...]:
 
 def diagnose_host(settings: Settings) -> Iterator[Finding]:
     """Run the checks of `weave doctor`. Any change made for a check is undone."""
-    from adapters.agent.doctor.host_checks import host_findings
+    from adapters.agent.doctor.host_checks import host_findings, needs_inbound_connections
     from datapath.checks.diagnostics import LaunchSettings, kernel_findings
 
     config = settings.config
@@ -145,6 +145,8 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
         peers=config.targets,
         has_password=config.has_password,
         is_node=config.is_node,
+        uses_fastdp=config.fastdp,
+        needs_inbound=needs_inbound_connections(settings),
     )
     yield from kernel_findings(case)
     if os.geteuid() == 0:

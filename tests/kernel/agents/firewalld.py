@@ -11,13 +11,11 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.kernel.edge_world import World
-
 ARCHIVES = Path(__file__).parents[3] / "build" / "firewalld"
 """The cache directory for the packages, which are downloaded and unpacked once."""
 PYTHON = "/usr/bin/python3"
 """Debian's interpreter, because firewalld's modules work with no other."""
-START_S = 30.0
+START_S = 120.0
 LIBRARIES = "usr/lib/*-linux-gnu"
 DBUS_CONFIG = """<!DOCTYPE busconfig PUBLIC "-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN"
  "http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd">
@@ -40,29 +38,23 @@ class Firewalld:
         self._directory = directory
         self._enter = enter
         libraries = ":".join(str(path) for path in self._root.glob(LIBRARIES))
-        self._environment = {
-            **os.environ,
+        variables = {
             "PYTHONPATH": str(self._root / "usr/lib/python3/dist-packages"),
             "LD_LIBRARY_PATH": libraries,
             "GI_TYPELIB_PATH": ":".join(f"{path}/girepository-1.0" for path in libraries.split(":")),
             "PATH": f"{os.environ['PATH']}:{self._root}/usr/bin",
             "DBUS_SYSTEM_BUS_ADDRESS": f"unix:path={directory}/bus",
         }
+        self._environment = {**os.environ, **variables}
+        assignments = (f"{name}={value}" for name, value in variables.items())
+        self.client = ("env", *assignments, PYTHON, str(self._root / "usr/bin/firewall-cmd"))
+        """The command that runs `firewall-cmd` for this instance."""
 
     def command(self, *args: str) -> str:
         """Run `firewall-cmd`, and return its stdout."""
-        args = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), *args)
-        result = subprocess.run(args, env=self._environment, capture_output=True, text=True, check=False)
+        result = subprocess.run((*self.client, *args), capture_output=True, text=True, check=False)
         assert result.returncode == 0, f"{args}: {result.stdout}{result.stderr}"
         return result.stdout.strip()
-
-    def run_on_host(self, world: World, host: str, *args: str) -> str:
-        """Run a command on a host with `firewall-cmd` on its PATH, and return its stdout whatever its exit status."""
-        host_env = world.lab.environment(host)
-        overrides = {name: self._environment[name] for name in ("DBUS_SYSTEM_BUS_ADDRESS", "GI_TYPELIB_PATH")}
-        overrides["PATH"] = f"{host_env['PATH']}:{self._root}/usr/bin"
-        overrides["PYTHONPATH"] = f"{host_env.get('PYTHONPATH', '')}:{self._environment['PYTHONPATH']}"
-        return world.try_to(host, "env", *(f"{name}={value}" for name, value in overrides.items()), *args).stdout
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
@@ -90,8 +82,7 @@ class Firewalld:
     def _is_ready(self, args: Sequence[str]) -> bool:
         if args[0] == "dbus-daemon":
             return (self._directory / "bus").exists()
-        command = (PYTHON, str(self._root / "usr/bin/firewall-cmd"), "--state")
-        return subprocess.run(command, env=self._environment, capture_output=True, check=False).returncode == 0
+        return subprocess.run((*self.client, "--state"), capture_output=True, check=False).returncode == 0
 
 
 def _unpacked() -> Path:

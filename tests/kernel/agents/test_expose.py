@@ -239,11 +239,9 @@ def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: Wor
         firewall.command("--reload")
         for container in ("A.a1", "C.c1"):
             assert world.observed_source(container, "out", server) == host
-        # On a busy machine firewalld may not respond in time, and the doctor reports that instead.
-        reports = (firewall.run_on_host(world, "A", "weave", "doctor", "--json") for _ in range(10))
-        report = next(lab_text for lab_text in reports if "firewalld did not report" not in lab_text)
-        assert "firewalld has weave in zone weave" in report
-        assert "--new-zone" not in report
+        report = world.try_to("A", "weave", "doctor", "--json").stdout
+        assert "open by default for connections from exposed subnets" in report
+        assert "blocks connections to exposed subnets" in report
         assert world.observed_source("out", "C.c1", inside) == "", "only replies to outbound connections may enter"
         firewall.command("--permanent", "--new-policy=to-weave")
         zones = ("--add-ingress-zone=ANY", "--add-egress-zone=weave")
@@ -251,6 +249,7 @@ def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: Wor
             firewall.command("--permanent", "--policy=to-weave", *args)
         firewall.command("--reload")
         assert world.observed_source("out", "C.c1", inside) == address
+        assert "the firewall blocks" not in world.try_to("A", "weave", "doctor", "--json").stdout
     assert world.observed_source("A.a1", "out", server) == host
 
 

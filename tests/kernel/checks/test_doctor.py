@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import socket
 import time
 from contextlib import ExitStack
@@ -11,12 +13,14 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab
+from adapters.shared.agent_process import running_pid
 from core.health.diagnostic import ERROR, OK, WARNING
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat
 from datapath.netns import run_in
-from tests.kernel.checks.doctor_lab import RANGE, finding_text, run_on_a
+from tests.kernel.checks.doctor_lab import RANGE, diagnose, finding_text, run_on_a
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 
@@ -76,13 +80,13 @@ def test_doctor_reports_iptables_chains_with_a_drop_policy(lab: Lab, backend: st
         for chain in ("FORWARD", "INPUT"):
             run_on_a(lab, tool, "-P", chain, "DROP")
             stack.callback(lambda chain=chain: run_on_a(lab, tool, "-P", chain, "ACCEPT"))
-        assert f"{tool} drops forwarded packets by default" in finding_text(lab, "firewall", OK)
-        assert "allow TCP 6783, UDP 6783 and UDP 6784" in finding_text(lab, "firewall", WARNING)
+        assert "blocks TCP 6783, UDP 6783 and UDP 6784" in finding_text(lab, "firewall", WARNING)
+        assert "blocks TCP 7000 and UDP 7000 on" in finding_text(lab, "firewall", WARNING, "--port=7000", "--no-fastdp")
         stack.callback(lambda: run_in(str(lab.namespace("A").path), nat.remove))
         expose(lab)
-        assert "weavenet's rules accept" in finding_text(lab, "firewall", OK)
+        assert "connections from exposed subnets" in finding_text(lab, "firewall", OK)
         run_on_a(lab, tool, "-F", "FORWARD")
-        assert "including the traffic of this exposed host" in finding_text(lab, "firewall", ERROR)
+        assert "blocks connections from exposed subnets" in finding_text(lab, "firewall", ERROR)
         assert "NAT and forwarding rules are incomplete" in finding_text(lab, "forwarding", ERROR)
 
 
@@ -90,12 +94,60 @@ def test_doctor_suggests_a_rule_for_a_foreign_nftables_drop_chain(lab: Lab) -> N
     run_on_a(lab, "nft", "add", "table", "inet", "theirs")
     try:
         run_on_a(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
-        assert "chain inet theirs way drops" in finding_text(lab, "firewall", WARNING)
+        run_on_a(
+            lab, "sh", "-ec", "ip link add docker_gwbridge type bridge; ip addr add 172.18.0.1/16 dev docker_gwbridge"
+        )
+        assert 'inet theirs way iifname "docker_gwbridge" accept' in finding_text(lab, "firewall", WARNING)
+        run_on_a(lab, "ip", "link", "del", "docker_gwbridge")
         expose(lab)
-        assert "add to that chain: iifname weave accept" in finding_text(lab, "firewall", ERROR)
+        assert 'inet theirs way iifname "weave" accept' in finding_text(lab, "firewall", ERROR)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
         run_on_a(lab, "nft", "delete", "table", "inet", "theirs")
+
+
+def test_strict_rp_filter_is_a_warning_only_without_masquerading(lab: Lab) -> None:
+    def is_warned(rules: NatRules) -> bool:
+        run_in(str(lab.namespace("A").path), lambda: nat.ensure(rules))
+        return any("rp_filter" in finding.result for finding in diagnose(lab))
+
+    run_on_a(lab, "sysctl", "net.ipv4.conf.all.rp_filter=1")
+    try:
+        assert not is_warned(NatRules("weave", (), (), closed=(RANGE,)))
+        assert is_warned(NatRules("weave", (RANGE,), ()))
+    finally:
+        run_in(str(lab.namespace("A").path), nat.remove)
+        run_on_a(lab, "sysctl", "net.ipv4.conf.all.rp_filter=0")
+
+
+def test_killed_agent_is_the_only_error_until_it_is_stopped(lab: Lab) -> None:
+    runtime = Path(lab.environment("A")["WEAVE_RUNTIME_DIR"])
+    run_on_a(lab, "weave", "launch", "--name=::1", "--proxy=false", "--plugin=false", "--no-restart")
+    try:
+        eventually(lambda: ":6783" in lab.run("A", "ss", "-lnu").stdout, "the sleeve's socket")
+        os.kill(running_pid(runtime), signal.SIGKILL)
+        eventually(lambda: ":678" not in lab.run("A", "ss", "-lnt").stdout, "the agent's exit")
+        assert [finding.what for finding in diagnose(lab) if finding.verdict == ERROR] == ["agent"]
+        assert "crashed or was killed" in finding_text(lab, "agent", ERROR)
+        run_on_a(lab, "weave", "stop")
+        run_on_a(lab, "weave", "doctor")
+    finally:
+        run_on_a(lab, "weave", "reset", "--force")
+
+
+def test_closed_port_is_an_error_until_the_host_connects_outwards(lab: Lab) -> None:
+    rule = ("INPUT", "-p", "tcp", "--dport", "6783", "-j", "DROP")
+    with ExitStack() as stack:
+        run_on_a(lab, "iptables", "-A", *rule)
+        stack.callback(run_on_a, lab, "iptables", "-D", *rule)
+        for host, name in (("A", "--name=::1"), ("B", "--name=::2")):
+            stack.callback(lab.run, host, "weave", "reset", "--force", timeout_s=60)
+            result = lab.run(host, "weave", "launch", name, "--proxy=false", "--plugin=false", timeout_s=60)
+            assert result.returncode == 0, result.stderr
+        assert "blocks TCP 6783" in finding_text(lab, "firewall", ERROR)
+        run_on_a(lab, "weave", "connect", lab.address("B", "A"))
+        eventually(lambda: "established" in lab.run("A", "weave", "status", "connections").stdout, "a connection")
+        assert "blocks TCP 6783" in finding_text(lab, "firewall", WARNING)
 
 
 def test_doctor_blames_a_firewall_for_no_route_to_a_pingable_host(lab: Lab) -> None:

@@ -1,30 +1,106 @@
-"""`weave doctor` warns about an INPUT chain that drops by default, unless a rule opens weavenet's ports."""
+"""Compares the answers of `weave doctor` about each ruleset of `rulesets.py` with what happens to real packets."""
 
 from __future__ import annotations
 
+import os
 import shutil
-import subprocess
-import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
+from core.health.diagnostic import ERROR, INFO, OK, WARNING
+from datapath.firewall import iptables_accept
+from tests.kernel.agents import firewalld
+from tests.kernel.checks.firewalled_host import EXPORTED_PORT, FirewalledHost
+from tests.kernel.checks.rulesets import QUICK, ROWS, Row
+from tests.support.download_cache import UnavailableError
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
 ]
-CHECK = "from datapath.checks.foreign_rules import foreign_findings as f; print(*f('weave', 6784, [4]))"
-RULES = {
-    "none": "",
-    "in INPUT": "iptables-nft -A INPUT -p tcp --dport 6783 -j ACCEPT",
-    "in a chain of ufw": """iptables-nft -N ufw-user-input; iptables-nft -A INPUT -j ufw-user-input
-        iptables-nft -A ufw-user-input -p tcp --dport 6783 -j ACCEPT""",
-}
+ANSWERS = {"+": "the firewall is open", "-": "the firewall blocks", "?": "cannot tell"}
+ALL_OPEN = Row("+ + + +", OK, "")
 
 
-@pytest.mark.parametrize("rule", RULES)
-def test_doctor_warns_of_an_input_drop_policy_unless_a_rule_opens_the_port(rule: str) -> None:
-    script = f'iptables-nft -P INPUT DROP\n{RULES[rule]}\n"$0" -c "$1"'
-    output = subprocess.check_output(("unshare", "--net", "sh", "-ec", script, sys.executable, CHECK), text=True)
-    assert ("drops incoming packets" in output) == (rule == "none"), output
+@pytest.fixture
+def host() -> Iterator[FirewalledHost]:
+    with ExitStack() as stack:
+        yield FirewalledHost(stack, version=4, port=6783)
+
+
+def compare(host: FirewalledHost, row: Row) -> list[str]:
+    """Check the packets and the answers against a row; return the commands that the doctor advises."""
+    outcomes = row.outcomes.split()
+    should_pass = [outcome.startswith("+") for outcome in outcomes]
+    assert host.passes(should_pass) == should_pass
+    findings = host.findings(knows_peer=row.knows_peer)
+    subjects = (f"TCP {row.port}", f"UDP {row.port}", f"UDP {row.port + 1}", f"TCP port {EXPORTED_PORT}")
+    for subject, outcome in zip(subjects, outcomes, strict=True):
+        (result,) = (finding.result for finding in findings if subject in finding.result)
+        assert result.startswith(ANSWERS[outcome[-1]]), result
+    assert max((finding.verdict for finding in findings), key=(OK, INFO, WARNING, ERROR).index) == row.verdict, findings
+    return [finding.advice.partition("run: ")[2] for finding in findings]
+
+
+def check_row(name: str, directory: Path) -> None:
+    row = ROWS[name]
+    with ExitStack() as stack:
+        host = FirewalledHost(stack, version=row.version, port=row.port)
+        compare(host, replace(row, outcomes=ALL_OPEN.outcomes, verdict=OK))
+        try:
+            if name.startswith("ufw"):
+                host.install_ufw(directory)
+            elif name.startswith("firewalld"):
+                host.start_firewalld(directory)
+        except (UnavailableError, firewalld.UnavailableError) as error:
+            pytest.skip(str(error))
+        host.run(row.script)
+        host.reconcile()
+        commands = compare(host, row)
+        if row.has_remedy:
+            host.run("\n".join(commands))
+            compare(host, replace(row, outcomes=ALL_OPEN.outcomes, verdict=OK))
+
+
+@pytest.mark.parametrize("name", QUICK)
+def test_common_ruleset(name: str, tmp_path: Path) -> None:
+    check_row(name, tmp_path)
+
+
+@pytest.mark.parametrize("name", [name for name in ROWS if name not in QUICK])
+def test_further_ruleset(name: str, tmp_path: Path) -> None:
+    check_row(name, tmp_path)
+
+
+def test_export_stays_open_after_nft_has_restored_the_rules_of_iptables(host: FirewalledHost) -> None:
+    host.run("iptables-nft -A FORWARD -j REJECT")
+    host.reconcile()
+    host.run('saved=$(nft list table ip filter); nft flush ruleset; nft -f - <<<"$saved"')
+    host.reconcile()
+    compare(host, ALL_OPEN)
+
+
+@pytest.mark.parametrize("backend", ["nft", "legacy"])
+def test_unreadable_rules_are_a_warning(
+    host: FirewalledHost, backend: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host.run(f"iptables-{backend} -w -A INPUT -m conntrack --ctstate NEW -j DROP")
+    (tmp_path / f"iptables-{backend}-save").symlink_to("/bin/false")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    compare(host, Row("-? -? -? +" if backend == "nft" else "-? -? -? +?", WARNING, ""))
+
+
+@pytest.mark.skipif(not iptables_accept.BRIDGE_FILTERS[4].exists(), reason="br_netfilter is not loaded")
+def test_rule_for_broadcasts_is_missed_only_while_the_bridge_exists(host: FirewalledHost) -> None:
+    def warnings() -> str:
+        return " ".join(item.result for item in host.findings(knows_peer=True) if item.verdict != OK)
+
+    host.run(f"echo 1 >{iptables_accept.BRIDGE_FILTERS[4]}; iptables-nft -P FORWARD DROP")
+    assert "blocks broadcast and multicast" in warnings()
+    host.run("ip link del weave")
+    assert warnings() == ""

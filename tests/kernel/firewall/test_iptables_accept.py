@@ -47,6 +47,6 @@ def test_rule_behind_a_new_catch_all_is_moved_before_it() -> None:
     run("iptables-nft -P FORWARD DROP")
     iptables_accept.ensure((4,), rule)
     run("iptables-nft -I FORWARD -j DROP")
-    assert iptables_accept.missing(rule, (4,)) == ("iptables-nft",)
+    assert iptables_accept.is_missing(rule, run("iptables-nft -S FORWARD").splitlines())
     iptables_accept.ensure((4,), rule)
     assert rules() == ["ours", CATCH_ALL]

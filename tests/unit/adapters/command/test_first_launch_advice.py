@@ -15,8 +15,6 @@ from adapters.command.launch.set_password import set_password
 from adapters.shared import systemd_unit
 from adapters.shared.command_line import Failure
 from core.views.advice import ADVICE
-from datapath.checks import foreign_rules
-from datapath.firewall import iptables_accept, nat, nftables
 
 OPEN_LAUNCH = re.compile("weave launch(?! --secure| --join| --help)")
 VERBS = (
@@ -61,14 +59,3 @@ def test_advice_about_another_host_which_may_be_new() -> None:
 @pytest.mark.parametrize("path", ["packaging/weave.sh", "adapters/agent/runtimes/cni/binary/weave-net.c"])
 def test_programs_in_other_languages(path: str) -> None:
     assert not re.search(f"'{OPEN_LAUNCH.pattern}", (Path(cli.__file__).parents[2] / path).read_text())
-
-
-@pytest.mark.parametrize(("name", "is_missed"), [("no-such-bridge", False), ("lo", True)])
-def test_doctor_misses_a_firewall_rule_only_once_the_bridge_exists(
-    name: str, is_missed: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(nat, "observe", lambda: None)
-    monkeypatch.setattr(nftables, "list_chains", list)
-    monkeypatch.setattr(iptables_accept, "missing", lambda *_: ["iptables"])
-    (finding,) = foreign_rules.foreign_findings(name, 6784, ())
-    assert bool(OPEN_LAUNCH.search(finding.advice)) == is_missed

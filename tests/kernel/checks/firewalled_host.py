@@ -1,0 +1,149 @@
+"""A host with an export, a client and a container in namespaces of their own, and real packets between them."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import socket
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from core.health.diagnostic import Finding
+from core.kernel.nat_objects import Listener, NatRules, Services
+from datapath.checks.foreign_rules import foreign_findings
+from datapath.checks.host_firewall.traffic import Mesh
+from datapath.firewall import bridge_accept, nat, services
+from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall.stale_udp_flows import StaleUdpFlows
+from tests.kernel.agents.firewalld import Firewalld
+from tests.kernel.datapath_world import Namespace
+from tests.support import debian_root
+
+ADDRESSES = {
+    4: ("192.0.2.1", "192.0.2.2", "10.32.0.1", "10.32.0.2", "10.32.0.0/24"),
+    6: ("2001:db8::1", "2001:db8::2", "fd00:32::1", "fd00:32::2", "fd00:32::/64"),
+}
+"""Those of the host, the client, the bridge and the container, and the containers' subnet."""
+EXPORTED_PORT, CONTAINER_PORT = 8080, 80
+DROPPED_S, PASSED_S = 0.2, 10.0
+"""How long to wait for a packet that should be dropped, and for one that should pass."""
+
+
+class FirewalledHost:
+    """The stack removes everything that this class creates."""
+
+    def __init__(self, stack: contextlib.ExitStack, *, version: int, port: int) -> None:
+        self._stack, self._port = stack, port
+        self._family = socket.AF_INET if version == 4 else socket.AF_INET6
+        self._host, self._client, self._container = Namespace(), Namespace(), Namespace()
+        for namespace in (self._host, self._client, self._container):
+            stack.callback(namespace.remove)
+        self._host_ip, self._client_ip, bridge_ip, self._container_ip, self._subnet = ADDRESSES[version]
+        self._functions = ""
+        suffix = "/24" if version == 4 else "/64 nodad"
+        self.run(f"""
+            ip link add eth0 up type veth peer name eth0 netns {self._client.name}
+            ip link add weave up type bridge
+            ip link add port master weave up type veth peer name eth0 netns {self._container.name}
+            ip addr add {self._host_ip}{suffix} dev eth0; ip addr add {bridge_ip}{suffix} dev weave""")
+        for namespace, address in ((self._client, self._client_ip), (self._container, self._container_ip)):
+            self.run(
+                f"ip -n {namespace.name} addr add {address}{suffix} dev eth0; ip -n {namespace.name} link set eth0 up"
+            )
+        self.reconcile()
+
+    def run(self, script: str) -> None:
+        """Run a shell script on the host."""
+        result = self._host.sh("bash", "-ec", self._functions + script)
+        assert result.returncode == 0, f"{script}: {result.stdout}{result.stderr}"
+
+    def install_ufw(self, directory: Path) -> None:
+        """Provide the command `ufw`. Its files exist only in its own mount namespace. Raises: UnavailableError."""
+        root = debian_root.ufw()
+        self.run(f"""
+            cd {directory}; mkdir work usr; cp -a {root}/etc .; cp -a {root}/lib usr/
+            cp -L {root}/usr/share/ufw/iptables/*.rules {root}/usr/share/ufw/ufw.conf etc/ufw/
+            sed -i '/^IPT_SYSCTL=/d; s/^IPT_MODULES=.*/IPT_MODULES=""/' etc/default/ufw""")
+        script = f"""
+            mount -t overlay none -o lowerdir=/etc,upperdir={directory}/etc,workdir={directory}/work /etc
+            mount -t overlay none -o lowerdir={directory}/usr:{root}/usr:/usr /usr; mount -t tmpfs none /run
+            PYTHONPATH={root}/usr/lib/python3/dist-packages exec {sys.executable} -B /usr/sbin/ufw "$@" """
+        self._functions += f'ufw() {{ unshare --mount sh -ec {shlex.quote(script)} ufw "$@"; }}\n'
+
+    def start_firewalld(self, directory: Path) -> None:
+        """Start firewalld, and provide the command `firewall-cmd`. Raises: UnavailableError."""
+        firewalld = Firewalld(directory, ("nsenter", f"--net={self._host.path}"))
+        self._stack.enter_context(firewalld.running())
+        self._functions += f'firewall-cmd() {{ {shlex.join(firewalld.client)} "$@"; }}\n'
+
+    def reconcile(self) -> None:
+        """Install weavenet's rules with the agent's own functions."""
+        export = Listener("tcp", "", EXPORTED_PORT, ((self._container_ip, CONTAINER_PORT),))
+
+        def ensure() -> None:
+            bridge_accept.ensure("weave")
+            nat.ensure(NatRules("weave", (), (), closed=(self._subnet,)))
+            with contextlib.closing(NftablesCache()) as cache:
+                services.ensure(Services((export,)), "weave", cache, StaleUdpFlows())
+
+        self._host.run(ensure)
+
+    def findings(self, *, knows_peer: bool) -> list[Finding]:
+        """Return what the doctor reports about the firewall."""
+        peer = f"[{self._client_ip}]" if self._family == socket.AF_INET6 else self._client_ip
+        mesh = Mesh(self._port, (f"{peer}:{self._port}",) if knows_peer else (), needs_inbound=True)
+        return self._host.run(lambda: list(foreign_findings("weave", mesh)))
+
+    def passes(self, expected: list[bool]) -> list[bool]:
+        """Return whether the control port, the sleeve, VXLAN and the export work. `expected` only sets the timeouts."""
+        probes = (self._control, self._sleeve, self._vxlan, self._export)
+        with ThreadPoolExecutor() as pool:
+            timeouts = (PASSED_S if should_pass else DROPPED_S for should_pass in expected)
+            errors = [future.exception() for future in list(map(pool.submit, probes, timeouts))]
+        assert all(error is None or isinstance(error, OSError) for error in errors), errors
+        return [error is None for error in errors]
+
+    def _control(self, timeout_s: float) -> None:
+        self._connect(self._port, self._host, self._port, timeout_s)
+
+    def _export(self, timeout_s: float) -> None:
+        self._connect(EXPORTED_PORT, self._container, CONTAINER_PORT, timeout_s)
+
+    def _connect(self, port: int, server: Namespace, server_port: int, timeout_s: float) -> None:
+        with (
+            self._socket(server, socket.SOCK_STREAM, server_port, timeout_s) as listener,
+            self._socket(self._client, socket.SOCK_STREAM, 0, timeout_s) as client,
+        ):
+            listener.listen()
+            client.connect((self._host_ip, port))
+            listener.accept()[0].close()
+
+    def _sleeve(self, timeout_s: float) -> None:
+        with (
+            self._socket(self._host, socket.SOCK_DGRAM, self._port, timeout_s) as server,
+            self._socket(self._client, socket.SOCK_DGRAM, 0, timeout_s) as client,
+        ):
+            for _ in range(2):
+                client.sendto(b"?", (self._host_ip, self._port))
+                server.sendto(*server.recvfrom(1))
+                client.recv(1)
+
+    def _vxlan(self, timeout_s: float) -> None:
+        directions = ((self._client, self._host, self._host_ip), (self._host, self._client, self._client_ip))
+        for source, destination, address in directions:
+            with (
+                self._socket(destination, socket.SOCK_DGRAM, self._port + 1, timeout_s) as receiver,
+                self._socket(source, socket.SOCK_DGRAM, 0, timeout_s) as sender,
+            ):
+                sender.sendto(b"?", (address, self._port + 1))
+                receiver.recv(1)
+
+    @contextlib.contextmanager
+    def _socket(self, namespace: Namespace, kind: int, port: int, timeout_s: float) -> Iterator[socket.socket]:
+        with namespace.run(lambda: socket.socket(self._family, kind)) as sock:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.settimeout(timeout_s)
+            sock.bind(("", port))
+            yield sock
