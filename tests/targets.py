@@ -23,6 +23,7 @@ TARGETS = {
         "tests/sim/test_concurrent_writes.py::test_write_straight",
         # The main paths in a real kernel, with real agents, and with Docker.
         "tests/kernel/bpf/test_forwarding.py",
+        "tests/kernel/checks/test_foreign_rules.py::test_common_ruleset",
         "tests/kernel/checks/test_kernel_features.py",
         "tests/kernel/devices/test_bridge_and_vxlan.py",
         "tests/kernel/devices/test_container_interfaces.py",
@@ -86,6 +87,7 @@ TARGETS = {
         "tests/compatibility/",
         "tests/docker/versions/test_newest_docker.py::test_library_dependent_tests",
         "tests/kernel/bpf/test_network_policy_ipvs.py",
+        "tests/kernel/checks/test_foreign_rules.py::test_further_ruleset",
         "tests/kernel/devices/test_neighbour_table.py",
         "tests/kernel/ipsec/test_esp_offload.py",
         "tests/packaging/test_debian_package.py::test_containers_survive_a_purge",
