@@ -70,7 +70,8 @@ def _diagnose(
         f"connections from {title} fail: {obstacle.cause}": f"{obstacle.remedy}. {ONLY_ORDER}"
         for title, obstacle in dependencies.blocked.items()
     }
-    reported = {problem.result: problem.advice for problem in problems}
+    causes_first = sorted(problems, key=lambda problem: problem.result not in project.causes)
+    reported = {problem.result: problem.advice for problem in causes_first}
     causes = {cause: project.advice.get(cause, "") for cause in project.causes if cause not in reported}
     findings = blocked | causes | reported
     if not findings:
@@ -101,8 +102,8 @@ def _coverage(evidence: Evidence, project: ComposeProject, dependencies: Depende
     """Return what can still be wrong with a project that runs, each with the command that shows it."""
     hosts = listed(evidence.of(replica.peer) for service in project.services for replica in service.replicas)
     checked, connections = "the state of its containers", "single ports, and connections without 'depends_on'"
-    if dependencies.clear:
-        checked += f", and the networks and policies from {listed(dependencies.clear)}"
+    if followed := listed((*dependencies.clear, *dependencies.blocked)):
+        checked += f", and the networks and policies from {followed}"
     if dependencies.unchecked:
         connections += f" or from {listed(dependencies.unchecked)}"
     texts = (
