@@ -114,6 +114,7 @@ TARGETS = {
         "tests/docker/versions/test_comparison_of_gateways.py",
         "tests/docker/versions/test_compose_up_data.py::test_a_project_that_was_started_with_options",
         "tests/docker/versions/test_compose_up_updates.py",
+        "tests/docker/versions/test_project_outages.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_compose.py",
         "tests/docs/test_multicast.py",
