@@ -14,7 +14,10 @@ from core.mesh.connections.peer_locations import GLOBAL_IPV6
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.services.registry import IMPORT, ServiceRegistry, targets_of
 from core.services.target import Target
-from core.types import Address, PeerName, is_v4
+from core.types import Address, PeerName, address_of, is_v4
+
+DOCKER_BRIDGE_ADDRESS = address_of("172.17.0.1")
+"""By default, every Docker host has this address, so none publishes it."""
 
 
 class Caveats:
@@ -68,6 +71,8 @@ class Caveats:
 
     def _hosts_at(self, target: Target) -> list[PeerName]:
         """Return the hosts that have a target's address, or whose nickname is its hostname."""
+        if target.address == DOCKER_BRIDGE_ADDRESS:
+            return list(self._context.facts.peers())
         if target.address is not None:
             return self._hosts_by_address.get(target.address, [])
         return self._labels.named(target.host) or self._labels.named(target.host.partition(".")[0])

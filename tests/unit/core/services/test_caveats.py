@@ -14,7 +14,9 @@ def host_with(*addresses: str) -> Host:
     return host
 
 
-@pytest.mark.parametrize(("target", "is_own"), [("192.0.2.1", True), ("{}.lan", True), ("192.0.2.2", False)])
+@pytest.mark.parametrize(
+    ("target", "is_own"), [("192.0.2.1", True), ("172.17.0.1", True), ("{}.lan", True), ("192.0.2.2", False)]
+)
 def test_import_of_the_hosts_own_port_names_the_firewall_rule(target: str, is_own: bool) -> None:
     host = host_with("192.0.2.1/24")
     target = target.format(host.book.replica.config.nickname)
