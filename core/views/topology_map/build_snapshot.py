@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
-from itertools import islice
+from itertools import chain, islice
 
 from core.defaults import DOCKER_NETWORK, ENDPOINT, EXPOSED_HOLDER
 from core.facts.index import FactIndex
@@ -25,9 +25,10 @@ from core.views.membership import admitter_of, is_locked, members_by_peer
 from core.views.past_status import NOT_IN_HISTORY
 from core.views.problem_list import all_problems
 from core.views.projects.types import ComposeService, Projects
-from core.views.projects.view import project_view
+from core.views.projects.view import problems_by_project, project_view
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
+from core.views.topology_map.failing_replicas import MISSING, detached_replicas
 from core.views.topology_map.networks import subnets_by_network
 from core.views.topology_map.snapshot import Item, Section, Value
 
@@ -64,22 +65,24 @@ def draw(
     | `services` | name | `name kind protocol port hosts targets network endpoints at_ms`, and as below |
     | `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
     | `ranges` | first address | `lo hi size peer generation epoch part start end` |
-    | `projects` | `project service` | `project service ready is_completed failure peers networks replicas` |
+    | `projects` | `project service` | `project service ready is_completed is_stopped failure peers networks replicas` |
+    | `outages` | project | `cause advice`, for each project that is down without having been stopped |
     | `networks` | name | `name subnets is_named` |
-    | `problems` | `kind subject number` | `kind level subject message advice peer order` |
+    | `problems` | `kind subject number` | `kind level subject message advice peer projects order` |
 
     A peer has `nickname version short_id is_reachable is_me is_ephemeral via born_ms facts addresses active parts`,
     and `is_revoked address lost_at_ms`. In a locked network, its `admitted_by` is a nickname, or empty for the
     password; otherwise null.
 
-    A service also has `trouble advice caveats lost_hosts`, and the `projects` that its problem affects.
+    A service also has `trouble advice caveats lost_hosts`.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
     A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`,
     and `state project service networks holders`. One with several interfaces is listed under the first.
     `name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
-    itself, if it has an address in the network, is among them as `weave:expose`.
+    itself, if it has an address in the network, is among them as `weave:expose`. So are failing and missing
+    replicas without an interface, which have `is_detached crash`, and no fields of an interface.
 
     The `state` of a link is `established` (it carries traffic), `half` (only one end reports it) or `pending` (a
     connection without a transport). `mtu` and `why` are known only for local links, `encrypted` also if the ends
@@ -92,19 +95,23 @@ def draw(
     attached = attached_containers(status, facts, states, names)
     projects = projects or project_view(status, facts)
     listed = all_problems(status, facts, projects=projects) if problems is None else problems
+    me = status.config.peer
+    listed = [_with_container_name(problem, me, names) for problem in listed]
+    holders = {(item.peer, interface.holder) for item in attached for interface in item.interfaces}
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
         "peers": _peers(status, facts, states),
         "links": _links(status, facts),
         "tries": _tries(status),
-        "containers": _containers(status, attached, names),
+        "containers": chain(detached_replicas(projects, holders), _containers(status, attached, names)),
         "names": _names(status),
         "services": _services(status),
         "policies": _policies(status),
         "ranges": () if status.ipam is None else _ranges(status.ipam),
         "projects": _projects(projects),
+        "outages": _outages(projects),
         "networks": _networks(attached),
-        "problems": _problems(_with_container_name(problem, status.config.peer, names) for problem in listed),
+        "problems": _problems(listed, problems_by_project(projects, listed, me)),
     }
     snapshot: dict[str, Section] = {}
     cut: list[ReportedProblem] = []
@@ -114,7 +121,7 @@ def draw(
         if next(rest, None) is not None:
             text = f"there are more than {ITEMS_MAX} {name}: the others are not shown"
             cut.append(warning(Problem.UNKNOWN, "agent", text, "see 'weave report'", subject=name))
-    return {**snapshot, "problems": {**snapshot["problems"], **dict(_problems(cut))}} if cut else snapshot
+    return {**snapshot, "problems": {**snapshot["problems"], **dict(_problems(cut, {}))}} if cut else snapshot
 
 
 def link_id(one: str, other: str) -> str:
@@ -304,6 +311,7 @@ def _projects(projects: Projects) -> Items:
                 "service": service.name,
                 "ready": service.ready,
                 "is_completed": service.is_completed,
+                "is_stopped": projects.by_name[service.project].is_stopped,
                 "failure": projects.by_name[service.project].failures.get(service.name, ""),
                 "peers": service.hosts,
                 "networks": service.networks,
@@ -312,11 +320,19 @@ def _projects(projects: Projects) -> Items:
         )
 
 
+def _outages(projects: Projects) -> Items:
+    for name, project in projects.by_name.items():
+        if project.failures and not project.is_stopped:
+            cause = project.causes[0]
+            advice = project.advice.get(cause, "")
+            yield name, {"cause": cause.replace(f"the Compose project {name}", "it", 1), "advice": advice}
+
+
 def _replicas(service: ComposeService) -> Iterator[Value]:
     for replica in service.replicas:
         is_misplaced = replica.is_running and replica.peer in service.misplaced_on
         yield {"peer": replica.peer, "name": replica.name, "state": replica.state, "is_misplaced": is_misplaced}
-    for state, hosts in ((COMPLETED, service.completed_on), ("missing", service.missing_on)):
+    for state, hosts in ((COMPLETED, service.completed_on), (MISSING, service.missing_on)):
         for host in hosts:
             yield {"peer": host, "name": "", "state": state, "is_misplaced": False}
 
@@ -380,7 +396,6 @@ def _services(status: Status) -> Iterator[tuple[str, Item]]:
                 "advice": service.advice,
                 "caveats": service.caveats,
                 "lost_hosts": service.lost_hosts,
-                "projects": service.affected_projects,
                 "at_ms": _number(service.at_ms),
             },
         )
@@ -416,8 +431,12 @@ def _with_container_name(problem: ReportedProblem, me: PeerName, names: Containe
     return replace(problem, result=problem.result.replace(problem.subject, name, 1))
 
 
-def _problems(problems: Iterable[ReportedProblem]) -> Items:
+def _problems(problems: Iterable[ReportedProblem], by_project: Mapping[str, Iterable[ReportedProblem]]) -> Items:
     """The ID omits the message, in which durations and counts change."""
+    affected: dict[ReportedProblem, list[str]] = {}
+    for project, own in by_project.items():
+        for problem in own:
+            affected.setdefault(problem, []).append(project)
     seen = Counter[str]()
     for order, problem in enumerate(problems):
         key = f"{problem.kind}\t{problem.subject}"
@@ -431,6 +450,7 @@ def _problems(problems: Iterable[ReportedProblem]) -> Items:
                 "message": problem.result,
                 "advice": problem.advice,
                 "peer": problem.peer,
+                "projects": tuple(affected.get(problem, ())),
                 "order": order,
             },
         )

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 
 from core.containers.index import by_holder
+from core.defaults import ENDPOINT
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_workload_key
 from core.facts.types import AttachmentRecord, WorkloadRecord
@@ -15,8 +16,8 @@ from core.policy.workloads import VISIBLE
 from core.types import PeerName
 from core.views.status import Status
 
-HASH = re.compile(r"[0-9a-f]{12,}")
-"""A Docker or containerd ID, or the prefix of one that Docker uses as the default hostname."""
+HASH = re.compile(f"({ENDPOINT})?[0-9a-f]{{12,}}")
+"""The ID of a container or endpoint, or the prefix of one that Docker uses as the default hostname."""
 
 
 class ContainerNames:

@@ -60,7 +60,7 @@ export function linesOf(model, key, item) {
   const ports = model.portsOf(key, item);
   const names = model.namesOfContainer(item).map(({ name }) => name.replace(/\.$/, ""));
   return [
-    item.waits_for ? `waiting for ${item.waits_for}` : !isReady(item) && item.state,
+    item.waits_for ? `waiting for ${item.waits_for}` : !isReady(item) && (item.crash && item.state === "stopped" ? item.crash : item.state),
     item.addresses.map((address) => address.split("/")[0]).join(", "),
     ports.length && `port ${ports.join(", ")}`,
     item.namespace && `in ${item.namespace}`,

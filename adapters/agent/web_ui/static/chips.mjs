@@ -5,7 +5,7 @@ import { inOrder } from "./format.mjs";
 
 export const CHIP_FONT = "12px system-ui, sans-serif";
 const rowsOf = (model) => [
-  ["namespaces", `${model.groupKind}s`, (item) => item.name],
+  ["namespaces", `${model.groupKind}s`, (item) => (item.isStopped ? `${item.name} (stopped)` : item.name)],
   ["networks", "Networks", (item) => item.name],
   ["services", "Services", (item) => `${item.name} :${item.port}`],
   ["policies", "Policies", (item) => item.name],
@@ -24,7 +24,8 @@ export function shelfOf(model, width, measure) {
   for (const [section, title, textOf] of rowsOf(model)) {
     const items = [...model.section(section)];
     if (!items.length) continue;
-    items.sort(([, one], [, other]) => inOrder(one.name, other.name));
+    // Those with a problem come first, because the last ones may not fit.
+    items.sort(([, one], [, other]) => hasProblem(other) - hasProblem(one) || inOrder(one.name, other.name));
     const chipsAt = (left) => {
       const titleWidth = (left === EDGE.left ? widest : measure(title, CHIP_FONT)) + 10;
       return rowOf(section, items, textOf, { left: left + titleWidth, width, measure });

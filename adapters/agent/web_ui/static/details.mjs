@@ -54,6 +54,8 @@ export class Details {
   }
 
   toPeer(peer) {
+    // A placement or a service may name a host that is not in the network.
+    if (!this.model.section("peers").has(peer)) return peer;
     return this.to("peers", peer, this.model.label(peer), peer);
   }
 
@@ -67,6 +69,7 @@ export class Details {
     const tries = model.section("tries").size;
     return [
       this.head("Overview", host.domain ? host.domain.replace(/\.$/, "") : "weave"),
+      ...this.outageList(),
       ...this.problemList("Problems"),
       facts([
         ["Seen from", host.peer && this.toPeer(host.peer)],
@@ -90,13 +93,19 @@ export class Details {
       this.head(item.level, headline(item)),
       headline(item) === item.message ? null : element("p", {}, item.message),
       facts([
-        ["Advice", item.advice],
+        ["Advice", withCommands(item.advice)],
         ["Host", model.section("peers").has(item.peer) ? this.toPeer(item.peer) : null],
         ["Kind", code(item.kind)],
       ]),
       ...this.problemList("Other problems", ([other]) => other !== key),
       element("p", { class: "hint" }, "To check this host's setup as well, run ", code("weave doctor")),
     ];
+  }
+
+  outageList() {
+    const outages = [...this.model.section("outages")].sort(([one], [other]) => inOrder(one, other));
+    const line = ([name, { cause }]) => element("li", {}, badge("down", "bad"), " ", this.to("namespaces", name, name), element("small", {}, cause));
+    return outages.length ? listOf("Projects that are down", outages, line, SOME_MAX) : [];
   }
 
   // A heading and links to the problems that pass a test, the worst first; nothing if there are none.
@@ -190,7 +199,23 @@ export class Details {
     return element("li", {}, this.to("containers", id, called(item), item.container), isReady(item) ? null : [" ", stateBadge(item)], element("small", {}, notes));
   }
 
+  // A failing or missing replica that has no interface.
+  detachedContainer(item) {
+    return [
+      this.head("Container", item.name, stateBadge(item)),
+      facts([
+        ["Host", this.toPeer(item.peer)],
+        ["Project", this.to("namespaces", item.project, item.project)],
+        ["Service", item.service],
+        ["Last run", item.crash && `it ${item.crash}`],
+      ]),
+      ...this.projectProblems(item.project),
+      why(item.project, "the cause"),
+    ];
+  }
+
   container(key, item) {
+    if (item.is_detached) return this.detachedContainer(item);
     const names = this.model.namesOfContainer(item);
     const ports = this.model.portsOf(key, item);
     return [
@@ -249,13 +274,16 @@ export class Details {
 
   service(_key, item) {
     const endpoints = item.endpoints.map((one) => [code(`${one.address} port ${one.port}`), " on ", this.toPeer(one.peer), one.trouble ? ` – ${one.trouble}` : ""]);
+    const hostLine = (peer) => [this.toPeer(peer), ...(item.lost_hosts.includes(peer) ? [" ", badge("unreachable", "bad")] : [])];
     return [
       this.head("Service", item.name, badge(item.trouble ? "unhealthy" : "healthy", item.trouble ? "bad" : "good")),
       facts([
         ["Problem", item.trouble],
+        ["Advice", withCommands(item.advice)],
+        ...item.caveats.map((caveat) => ["Note", withCommands(caveat)]),
         ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "exported" : "imported"}`],
         ["Network", this.model.section("networks").has(item.network) ? this.to("networks", item.network, item.network) : item.network],
-        ["Hosts", item.hosts.length ? lines(item.hosts.map((peer) => this.toPeer(peer))) : "all"],
+        ["Hosts", item.hosts.length ? lines(item.hosts.map(hostLine)) : "all"],
         ["Targets", lines(item.targets.map(code))],
         ["Endpoints", endpoints.length ? lines(endpoints) : "none"],
         ["Since", since(item.at_ms, this.model.atMs)],
@@ -292,7 +320,20 @@ export class Details {
   namespace(key, item) {
     const { model } = this;
     const services = (model.servicesOf.get(key) || []).map((id) => model.section("projects").get(id));
-    return [this.head(model.groupKind, key), ...(services.length ? this.composeServices(services) : []), ...this.containerList(item.containers)];
+    if (!services.length) return [this.head(model.groupKind, key), ...this.containerList(item.containers)];
+    const states = [item.problem && badge("down", "bad"), item.isStopped && badge("stopped", "neutral")].filter(Boolean);
+    return [
+      this.head(model.groupKind, key, ...states),
+      item.problem ? facts([["Cause", item.problem], ["Advice", withCommands(model.section("outages").get(key).advice)]]) : null,
+      ...this.projectProblems(key),
+      ...this.composeServices(services),
+      ...this.containerList(item.containers),
+      item.problem ? why(key, "all causes") : null,
+    ];
+  }
+
+  projectProblems(project) {
+    return this.problemList("Problems", ([, problem]) => problem.projects.includes(project));
   }
 
   // The services of a Compose project, by host and by network.
@@ -302,8 +343,7 @@ export class Details {
     const networks = [...new Set(services.flatMap((item) => item.networks))].sort(inOrder);
     const onHost = (peer) => {
       const replicas = services.flatMap((item) => item.replicas.filter((replica) => replica.peer === peer).map((replica) => [item.service, replica]));
-      // A placement may name a host that is not in the network.
-      return element("li", {}, model.section("peers").has(peer) ? this.toPeer(peer) : peer, firstLines(replicas, ([name, replica]) => [name, " ", ...replicaBadges(replica)], SHOWN_MAX));
+      return element("li", {}, this.toPeer(peer), firstLines(replicas, ([name, replica]) => [name, " ", ...replicaBadges(replica)], SHOWN_MAX));
     };
     const onNetwork = (name) => {
       const members = services.filter((item) => item.networks.includes(name));
@@ -313,7 +353,7 @@ export class Details {
   }
 
   containerList(keys) {
-    return listOf(count(keys.length, "container", "containers"), keys, (id) => this.containerLine(id));
+    return listOf(count(this.model.countOf(keys), "container", "containers"), keys, (id) => this.containerLine(id));
   }
 
   // Selectable links to containers.
@@ -361,6 +401,13 @@ function code(text) {
   return element("code", {}, text);
 }
 
+// Advice, with each quoted command as code that one click selects; null if there is none.
+function withCommands(text) {
+  if (!text) return null;
+  const parts = text.split(/(?<= )'((?:weave|docker|ufw) [^']*[^' =])'(?=[ ;,.]|$)/);
+  return parts.map((part, index) => (index % 2 ? element("code", { class: "command" }, part) : part));
+}
+
 export function badge(text, kind) {
   return element("span", { class: `badge ${kind}` }, text);
 }
@@ -382,6 +429,6 @@ function more(number, shown) {
   return number > shown ? element("p", { class: "hint" }, `and ${number - shown} more in the Lists tab`) : null;
 }
 
-function why(what) {
-  return element("p", { class: "hint" }, "To see its history, run ", code(`weave why ${what}`));
+function why(what, topic = "its history") {
+  return element("p", { class: "hint" }, `To see ${topic}, run `, code(`weave why ${what}`));
 }

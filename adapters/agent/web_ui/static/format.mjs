@@ -88,14 +88,16 @@ export function isReady(container) {
   return container.state === "ready";
 }
 
-const TONES = { ready: "good", completed: "good", unhealthy: "bad", restarting: "bad", unreachable: "bad", missing: "bad" };
+const TONES = { ready: "good", completed: "good", unhealthy: "bad", paused: "bad", restarting: "bad", unreachable: "bad", missing: "bad" };
 
 // A tone is the class in style.css that marks a state as healthy or as a problem.
 export function containerTone(container) {
-  return TONES[container.state] || "neutral";
+  // A container without an interface is on the map only because it fails.
+  return container.is_detached ? "bad" : TONES[container.state] || "neutral";
 }
 
 export function serviceTone(service) {
+  if (service.is_stopped) return "neutral";
   if (service.failure) return "bad";
   const isWhole = service.is_completed || service.ready === service.replicas.length;
   return isWhole && !service.replicas.some((replica) => replica.is_misplaced) ? "good" : "warn";
@@ -123,6 +125,13 @@ export function lastContact(peer) {
 // A problem's message up to its explanation, which follows a colon or is in parentheses. It has at least three words.
 export function headline(problem) {
   return /^(\S+ \S+ .+?)(?:: | \()/.exec(problem.message)?.[1] ?? problem.message;
+}
+
+// The projects that are down, as a sentence.
+export function outageHeadline(projects) {
+  if (projects.length === 1) return `${projects[0]} is down`;
+  const named = projects.length <= 3 ? projects : [projects[0], `${projects.length - 1} other projects`];
+  return `${named.slice(0, -1).join(", ")} and ${named.at(-1)} are down`;
 }
 
 // Natural sort order, for names that contain numbers.

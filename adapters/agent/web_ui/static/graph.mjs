@@ -168,9 +168,9 @@ export class Graph {
     const item = this.model.section(section).get(key);
     if (section === "lists") return "show all as a list";
     if (!item) return "";
-    if (section === "peers") return `${this.model.label(key)}, ${containers((this.model.containersOf.get(key) || []).length)}`;
+    if (section === "peers") return `${this.model.label(key)}, ${containers(this.model.countOf(this.model.containersOf.get(key)))}`;
     if (section === "containers") return [called(item), item.state, item.namespace && `in ${item.namespace}`, item.addresses.join(", ") || item.mac].filter(Boolean).join(", ");
-    if (section === "namespaces") return `${key}, ${item.problem || containers(item.containers.length)}`;
+    if (section === "namespaces") return `${key}, ${item.problem || containers(this.model.countOf(item.containers))}`;
     if (section === "networks") return [key, ...item.subnets.slice(0, 2), containers(this.model.membersOf(key).length)].join(", ");
     if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "healthy"}`;
     if (section === "problems") return `${item.level}: ${item.message}`;

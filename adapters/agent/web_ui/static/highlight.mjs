@@ -28,7 +28,10 @@ const BELONGING = {
   containers: (_model, _key, item, add) => add("peers", item.peer),
   namespaces: (model, _key, item, add) => addContainers(model, item.containers, add),
   networks: (model, key, _item, add) => addContainers(model, model.membersOf(key), add),
-  services: (model, key, _item, add) => addContainers(model, model.behind(key), add),
+  services: (model, key, item, add) => {
+    addContainers(model, model.behind(key), add);
+    for (const peer of item.hosts) add("peers", peer);
+  },
   policies: (model, _key, item, add) => {
     for (const list of [item.selects, item.receives_from, item.sends_to]) addContainers(model, model.containersIn(list), add);
   },

@@ -9,7 +9,7 @@ const SIGNS = [
   ["box me", "this host", "serves this web UI"],
   ["box lost", "unreachable", "there is no route to this host"],
   ["cell", "container", "coloured by project or namespace"],
-  ["cell down", "failing", "select it to see its state"],
+  ["cell down", "failing", "or missing; select it to see why"],
 ];
 
 export function showLegend(parent) {

@@ -62,7 +62,7 @@ const listsOf = (groupKind) => [
     ["Address", (item) => item.address],
     ["Route", (item, key, model) => (item.is_me ? "this host" : item.is_revoked ? "revoked" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
     ["Last contact", lastContact],
-    ["Containers", (item, key, model) => (model.containersOf.get(key) || []).length],
+    ["Containers", (item, key, model) => model.countOf(model.containersOf.get(key))],
     ["Version", (item) => item.version],
     ["Kind", (item) => (item.is_ephemeral ? "ephemeral" : "permanent")],
     ["Admitted by", admittedBy],
@@ -88,7 +88,7 @@ const listsOf = (groupKind) => [
     ["Addresses", (item) => item.addresses.join(" ")],
     ["Ports", (item, key, model) => model.portsOf(key, item).join(", ")],
     ["Names", (item, key, model) => shortNames(item, model).join(", ")],
-    ["Since (UTC)", (item) => clock(item.at_ms)],
+    ["Since (UTC)", (item) => (item.is_detached ? "" : clock(item.at_ms))],
   ]],
   GROUP_LISTS[groupKind],
   ["networks", "Networks", [

@@ -11,7 +11,7 @@ import { Model } from "./model.mjs";
 import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
 import { Time } from "./history_slider.mjs";
-import { TRANSPORTS, clock, count, encryptionOf, headline, timeOfDay, transportOf } from "./format.mjs";
+import { TRANSPORTS, clock, count, encryptionOf, headline, outageHeadline, timeOfDay, transportOf } from "./format.mjs";
 
 const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];
@@ -61,7 +61,7 @@ function choose(thing) {
 
 function said(thing, item) {
   if (thing.section !== "peers") return graph.titleOf(thing) || thing.key;
-  const containers = (model.containersOf.get(thing.key) || []).length;
+  const containers = model.countOf(model.containersOf.get(thing.key));
   const reached = item.is_me ? "this host" : item.is_reachable ? "reachable" : "unreachable";
   return `${model.label(thing.key)}, host, ${reached}, ${count(containers, "container", "containers")}`;
 }
@@ -147,7 +147,15 @@ function showLive() {
   Object.assign(model, live);
   graph.update();
   if (!wanted.isSelected && !wanted.isPast) follow();
+  followContainer();
   showRest();
+}
+
+// A container gets another ID on the map whenever it exits or starts, but the URL has its name.
+function followContainer() {
+  if (state.selected?.section !== "containers" || model.section("containers").has(state.selected.key)) return;
+  const successor = place.thingOf(model, place.read());
+  if (successor) choose(successor);
 }
 
 function showPast(found) {
@@ -178,11 +186,12 @@ function showHead() {
   for (const link of model.section("links").values()) links.set(transportOf(link), links.get(transportOf(link)) + 1);
   const established = [...model.section("links").values()].filter((link) => link.state === "established");
   const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me && !peer.is_revoked).length;
+  const containers = model.countOf(model.section("containers").keys());
   const chips = [
     element("li", {}, element("b", {}, String(model.section("peers").size)), " hosts"),
     host.is_locked ? element("li", { title: "New hosts need an invitation" }, "locked") : null,
     lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " unreachable") : null,
-    element("li", {}, element("b", {}, String(model.section("containers").size)), " containers"),
+    element("li", {}, element("b", {}, String(containers)), containers === 1 ? " container" : " containers"),
     ...[...links].filter(([, number]) => number).map(([name, number]) =>
       element("li", { title: TRANSPORTS[name].about }, swatch(name), " ", element("b", {}, String(number)), ` ${TRANSPORTS[name].title}`),
     ),
@@ -197,15 +206,28 @@ function showHead() {
   byId("empty").textContent = model.section("peers").size === 1 ? "This host has no peers yet. Run 'weave connect HOST' to add one." : "";
   graph.canvas.setAttribute(
     "aria-label",
-    `Topology map: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(model.section("containers").size, "container", "containers")}`,
+    `Topology map: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(containers, "container", "containers")}`,
   );
 }
 
-// The badge with the worst problem. It is a live region, so it is replaced only when it changes.
+// What the badge shows and selects: the projects that are down, or else the worst problem; null if all is well.
+function worstOf() {
+  const down = [...model.section("outages").keys()].sort();
+  if (down.length) {
+    // The overview lists several.
+    const thing = down.length === 1 ? { section: "namespaces", key: down[0] } : null;
+    const unrelated = model.problems.filter(([, { projects }]) => !projects.some((name) => model.section("outages").has(name)));
+    return { level: "error", text: outageHeadline(down), thing, others: unrelated.length };
+  }
+  if (!model.problems.length) return null;
+  const [key, problem] = model.problems[0];
+  return { level: problem.level, text: headline(problem), thing: { section: "problems", key }, others: model.problems.length - 1 };
+}
+
+// The badge is a live region, so it is replaced only when it changes.
 function showHealth() {
-  const [key, worst] = model.problems[0] || [];
-  const others = model.problems.length - 1;
-  const health = worst ? [worst.level, key, others, headline(worst)].join("\n") : String(model.host.in_sync);
+  const worst = worstOf();
+  const health = JSON.stringify(worst ?? model.host.in_sync);
   if (health === state.health) return;
   state.health = health;
   if (!worst) {
@@ -213,11 +235,11 @@ function showHealth() {
     return;
   }
   const onclick = () => {
-    choose({ section: "problems", key });
+    choose(worst.thing);
     byId("details").scrollIntoView({ block: "nearest" });
   };
   const properties = { type: "button", class: `badge ${worst.level}`, title: "Show the advice", data: { key: "health" }, onclick };
-  refill(byId("health"), element("button", properties, element("span", {}, headline(worst)), others ? element("b", {}, `+${others}`) : null));
+  refill(byId("health"), element("button", properties, element("span", {}, worst.text), worst.others ? element("b", {}, `+${worst.others}`) : null));
 }
 
 const showEvents = onFrame(() => {
@@ -232,7 +254,7 @@ const showEvents = onFrame(() => {
             "li",
             { class: line.section },
             element("time", { datetime: new Date(line.at_ms).toISOString(), title: `${clock(line.at_ms)} UTC` }, timeOfDay(line.at_ms)),
-            element("button", { type: "button", class: "link", onclick: () => choose({ section: line.section, key: line.key }) }, line.text),
+            element("button", { type: "button", class: "link", onclick: () => choose({ section: line.section === "outages" ? "namespaces" : line.section, key: line.key }) }, line.text),
           ),
         )
       : element("li", { class: "hint" }, state.isPast ? "No events in this period." : "No events since you opened this page."),

@@ -83,7 +83,8 @@ export class Model {
     this.byAddress = new Map([...containers].flatMap(([key, item]) => item.addresses.map((address) => [address.split("/")[0], key])));
     this.sections.set("namespaces", namespacesOf(containers, this.servicesOf.keys(), this.host.is_node));
     for (const item of this.section("projects").values()) {
-      if (item.failure) this.section("namespaces").get(item.project).problem = `${item.service}: ${item.failure}`;
+      const problem = this.section("outages").get(item.project)?.cause;
+      Object.assign(this.section("namespaces").get(item.project), { problem, isStopped: item.is_stopped });
     }
     this.served = new Map(); // container → `8080/tcp web`
     for (const { name, protocol, endpoints } of this.section("services").values()) {
@@ -91,6 +92,11 @@ export class Model {
         if (this.byAddress.has(address)) add(this.served, this.byAddress.get(address), `${port}/${protocol} ${name}`);
       }
     }
+  }
+
+  // How many of these containers exist. A missing replica is on the map too.
+  countOf(keys = []) {
+    return [...keys].filter((key) => this.section("containers").get(key).state !== "missing").length;
   }
 
   // A container's ports: those that a service forwards to, then other named ones.

@@ -7,7 +7,7 @@ import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
 import { reachOf, wayOf } from "./highlight.mjs";
 import { CHIP_FONT, hasProblem } from "./chips.mjs";
 import { fitted, measure } from "./text_metrics.mjs";
-import { TRANSPORTS, brief, bytesPerSecond, isReady, plain, transportOf } from "./format.mjs";
+import { TRANSPORTS, brief, bytesPerSecond, containerTone, isReady, plain, transportOf } from "./format.mjs";
 
 const FAMILY = "system-ui, sans-serif";
 const FADED = 0.28;
@@ -180,8 +180,7 @@ function paintTitle({ context, model, colours, faces, selected }, card, opacity)
   context.font = font;
   context.fillStyle = isMe ? colours.surface : isReachable ? colours.ink : colours.lost;
   if (title >= 11) context.fillText(name, left + edge, top + title / 2 + 0.5);
-  const [exposed] = (model.exposedOf.get(card.key) || []).map((key) => model.section("exposed").get(key).addresses[0]);
-  const note = !isReachable ? "unreachable" : exposed ? exposed.split("/")[0] : isMe ? "this host" : "";
+  const note = isReachable ? card.item.address : "unreachable";
   const noteFont = `11px ${FAMILY}`;
   if (note && measure(name, font) + measure(note, noteFont) + 3 * edge < width) {
     context.font = noteFont;
@@ -243,13 +242,21 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
     context.lineWidth = 1.6;
     context.strokeRect(left + 1, first - SIGN / 2, SIGN - 1, SIGN - 1);
   } else context.fillRect(left, first - SIGN / 2, SIGN, SIGN);
+  const isFailing = containerTone(item) === "bad";
+  const name = fitted(isBrief() ? brief(item) : plain(item), font, room);
   context.font = font;
-  context.fillStyle = isGuarded ? colours.accent : colours.ink;
+  context.fillStyle = isFailing ? colours.lost : isGuarded ? colours.accent : colours.ink;
   context.textAlign = "left";
   context.textBaseline = "middle";
-  context.fillText(fitted(isBrief() ? brief(item) : plain(item), font, room), left + SIGN + 5, first + 0.5);
-  if (!lines.length) return;
+  context.fillText(name, left + SIGN + 5, first + 0.5);
   const small = `11px ${FAMILY}`;
+  // Without a line for it, the state follows the name.
+  const stateLeft = isFailing && !lines.length && room - measure(item.state, small);
+  if (stateLeft && stateLeft > measure(name, font) + SIGN) {
+    context.font = small;
+    context.fillText(item.state, left + SIGN + 5 + stateLeft, first + 0.5);
+  }
+  if (!lines.length) return;
   context.font = small;
   context.fillStyle = colours.muted;
   lines.forEach((line, index) => {

@@ -69,7 +69,8 @@ def test_export_on_a_lost_host_comes_with_the_command_that_moves_it(state: str) 
         assert f"it is bound to a host that {state}" in text
         assert f"run '{MOVE}' on the new host" in text
     assert explain("game", hosts.past(), ()).headline.endswith("no reachable host serves the port")
-    assert hosts.past().services()[0].affected_projects == ("games",)
+    problems = hosts.snapshot()["problems"].values()
+    assert [(it["kind"], it["level"]) for it in problems if it["projects"] == ("games",)] == [("service", "warning")]
 
 
 def test_advice_keeps_the_other_hosts_and_a_whole_container_id() -> None:

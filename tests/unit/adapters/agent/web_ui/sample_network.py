@@ -207,7 +207,7 @@ def _problems(peers: Section, services: Section) -> Iterator[tuple[str, Item]]:
             f"{kind}\t{subject}\t1",
             {
                 "kind": kind, "level": "warning", "subject": subject, "peer": lost.get(subject, ""),
-                "message": message, "advice": "run 'weave doctor'", "order": order,
+                "message": message, "advice": "run 'weave doctor'", "projects": [], "order": order,
             },
         )  # fmt: skip
 
@@ -254,6 +254,7 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
         "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
         "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
         "trouble": "one endpoint is unhealthy" if name == "index" else "", "network": "weave",
+        "advice": "", "caveats": [], "lost_hosts": [],
     }  # fmt: skip
 
 

@@ -5,11 +5,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import queue
 import re
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.request import urlopen
@@ -17,8 +21,11 @@ from xml.etree import ElementTree
 
 import pytest
 
+from core.views.topology_map.snapshot import Picture
 from tests.support import browser as browsers
 from tests.support.browser import Browser
+from tests.unit.adapters.agent.web_ui.sample_network import Sample, serve
+from tests.unit.core.views.topology_map.mapped_shop import MappedShop
 
 pytestmark = pytest.mark.skipif(
     browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
@@ -273,3 +280,100 @@ def test_failing_states_differ_from_healthy_ones_in_colour_and_by_a_sign(page: B
 def test_hosts_lead_with_their_address_and_last_contact(page: Browser) -> None:
     navigate(page, "list=peers&find=unreachable")
     assert column(page, 1) + column(page, 3) == ["198.18.0.18", "before 2026-12-23 04:26:40 UTC"]
+
+
+@dataclass(frozen=True)
+class Playback(Sample):
+    """Serves the latest of the maps that a test appends."""
+
+    pictures: list[Picture] = field(default_factory=list)
+
+    def revision(self) -> object:
+        return len(self.pictures)
+
+    def picture(self) -> Picture:
+        return self.pictures[-1]
+
+
+@pytest.fixture
+def shop() -> MappedShop:
+    return MappedShop()
+
+
+@pytest.fixture
+def pictures(browser: Browser, url: str, shop: MappedShop) -> Iterator[list[Picture]]:
+    """Show the healthy shop in the browser, and yield the list whose last map the page follows."""
+    source, ports, has_ended = Playback(1, 1, pictures=[shop.picture()]), queue.Queue[int](), threading.Event()
+
+    async def until_the_end(port: int) -> None:
+        ports.put(port)
+        await asyncio.to_thread(has_ended.wait)
+
+    server = threading.Thread(target=asyncio.run, args=(serve(0, source, until_the_end),))
+    server.start()
+    try:
+        await_text(show(browser, f"http://127.0.0.1:{ports.get(timeout=browsers.TIMEOUT_S)}/"), "health", "healthy")
+        yield source.pictures
+        assert browser.console == []
+    finally:
+        has_ended.set()
+        server.join()
+        show(browser, url)
+
+
+def await_text(page: Browser, element: str, text: str) -> None:
+    page.wait_for(f"document.getElementById({element!r}).innerText.replace(/\\s+/g, ' ').includes({text!r})")
+
+
+def red_texts(page: Browser) -> set[str | None]:
+    """Return the labels of the map that have the colour of a failure."""
+    red = page.evaluate("getComputedStyle(document.documentElement).getPropertyValue('--lost').trim()")
+    labels = ElementTree.fromstring(page.evaluate(EXPORT_SCRIPT)).iter(f"{SVG}text")
+    return {label.text for label in labels if label.get("fill") == red}
+
+
+def test_crashed_container_stays_on_its_card_and_selected(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
+    assert {"10.0.0.5", "10.0.0.9"} <= set(texts_of(browser)), "the cards show where the hosts are reached"
+    assert not red_texts(navigate(browser, "container=shop-db-1"))
+    shop.crash_db()
+    pictures.append(shop.picture())
+    await_text(browser, "details", "Last run it has exited with status 3")
+    await_text(browser, "events", "shop-db-1 on home has exited with status 3")
+    assert {"shop-db-1", "✕ shop"} <= red_texts(browser)
+
+
+def test_missing_service_is_on_its_card_and_the_badge_leads_to_the_cause(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
+    shop.remove(shop.db)
+    pictures.append(shop.picture())
+    await_text(browser, "health", "shop is down")
+    await_text(browser, "counts", "1 container")
+    assert "shop-db" in red_texts(browser)
+    browser.evaluate("document.querySelector('#health button.error').click()")
+    await_text(browser, "details", "Cause it lacks db on home")
+    assert column(navigate(browser, "list=containers"), 3) == ["missing", "ready"]
+
+
+def test_lost_host_marks_its_project_and_its_export(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
+    shop.export_at_home()
+    shop.disconnect()
+    pictures.append(shop.picture())
+    await_text(browser, "health", "shop is down")
+    assert {"shop-db-1", "✕ door :8080"} <= red_texts(browser)
+    command = navigate(browser, "service=door").wait_for("document.querySelector('#details .command')?.innerText")
+    assert command == "weave service export door 8080/tcp --to web:80 --network shop_default"
+
+
+def test_stopped_project_is_no_failure(browser: Browser, shop: MappedShop, pictures: list[Picture]) -> None:
+    shop.stop(shop.db)
+    shop.stop(shop.web)
+    pictures.append(shop.picture())
+    await_text(browser, "counts", "0 containers")
+    await_text(browser, "health", "healthy")
+    assert "shop (stopped)" in texts_of(browser)
+    assert not red_texts(browser)
