@@ -5,27 +5,27 @@ Hosts publish only their healthy endpoints, so this is derived from their attach
 
 from __future__ import annotations
 
-from functools import cached_property
+from collections.abc import Iterator
 
-from core.containers.index import all_containers, by_holder
 from core.context import Context
-from core.defaults import IFNAME
 from core.dns.fqdn import key_of
 from core.dns.records import EXPORTED, is_in_network, zone_key
-from core.facts.keys import attachment_key, read_attachment_key
-from core.facts.types import AttachmentRecord, NameRecord, ServiceRecord
+from core.facts.keys import container_key
+from core.facts.types import ContainerRecord, ServiceRecord
 from core.ordered_set import OrderedSet
 from core.services.local_endpoints import name_key_of
+from core.services.lookups import Lookups
 from core.services.projects import NO_PROJECT, project_of
-from core.services.target import key_on_network, target_of
+from core.services.target import Target, key_on_network, target_of
 from core.types import Address, PeerName, address_text
 
 
 class AttachedTargets:
-    """The attached containers of all hosts. The first query is O(attachments and names)."""
+    """The attached containers of all hosts. A query is O(hosts) for each target."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
+        self._lookups = Lookups(context.facts)
 
     def peers_of(self, service: ServiceRecord) -> list[PeerName]:
         """Return the hosts with a container that a target selects."""
@@ -58,56 +58,51 @@ class AttachedTargets:
 
     def named_network_of(self, service: ServiceRecord) -> str:
         """Return a named network of the container that a target names; empty if there is none."""
-        facts, domain = self._context.facts, self._context.config.domain
-        hosts = [key_of(f"{target_of(text).host.rstrip('.')}.").removesuffix(domain) for text in service.targets]
-        names = ((peer, name) for peer, _, name in facts.all(NameRecord) if is_in_network(name))
-        holders = [(peer, name.container) for peer, name in names if any(form in hosts for form in _forms(name))]
-        # The command replaces the name of a local container with its ID.
-        by_id = ((peer, record) for peer, ident, record in all_containers(facts) if f"{ident}." in hosts)
-        holders += ((peer, holder) for peer, record in by_id for holder in record.holders)
-        attachments = (facts.get(peer, attachment_key(holder, IFNAME), AttachmentRecord) for peer, holder in holders)
-        return next((item.network for item in attachments if item is not None and item.network), "")
+        for target in map(target_of, service.targets):
+            for peer, holder in self._on_any_network(target):
+                for _, attachment in self._lookups.attachments_on(peer, holder):
+                    if attachment.network:
+                        return attachment.network
+        return ""
 
-    def _holders(self, network: str, target: str) -> OrderedSet[tuple[PeerName, str]]:
-        """Return the host and the project of each container that has a target's name or address on a network."""
+    def _holders(self, network: str, target: str) -> list[tuple[PeerName, str]]:
+        """Return the host and the project of each container that a target selects on a network."""
         parsed = target_of(target)
-        if network:
-            return self._on_networks.get(key_on_network(parsed.host, network), OrderedSet())
-        if parsed.address is not None:
-            return self._on_weave.get(address_text(parsed.address), OrderedSet())
-        name = name_key_of(parsed.host, self._context.config.domain)
-        return self._on_weave.get(parsed.host) or self._on_weave.get(name, OrderedSet())
+        holders = self._with_address_or_id(network, parsed) or self._with_name(network, parsed.host)
+        return [(peer, self._lookups.project_of(peer, holder)) for peer, holder in holders]
 
-    @cached_property
-    def _on_networks(self) -> dict[str, OrderedSet[tuple[PeerName, str]]]:
-        facts, holders = self._context.facts, dict[str, OrderedSet[tuple[PeerName, str]]]()
-        containers = by_holder(facts)
-        for peer, _, name in facts.all(NameRecord):
-            if is_in_network(name):
-                container, label = containers.get((peer, name.container)), name.name.rstrip(".").rpartition(".")[2]
-                holder = (peer, NO_PROJECT if container is None else container.project)
-                for key in (zone_key(name), key_on_network(address_text(Address(name.address)), label)):
-                    holders.setdefault(key, OrderedSet()).add(holder)
-        return holders
+    def _with_address_or_id(self, network: str, target: Target) -> list[tuple[PeerName, str]]:
+        if network and target.address is None:
+            # An ID selects nothing on a named network.
+            return []
+        attachments = self._lookups.attachments(target.host if target.address is None else address_text(target.address))
+        return [(peer, holder) for peer, holder, attachment in attachments if attachment.network == network]
 
-    @cached_property
-    def _on_weave(self) -> dict[str, OrderedSet[tuple[PeerName, str]]]:
-        """The containers of the network `weave`, by their identity, each of their addresses and each of their names."""
-        facts, holders = self._context.facts, dict[str, OrderedSet[tuple[PeerName, str]]]()
-        containers = by_holder(facts)
-        for peer, key, attachment in facts.all(AttachmentRecord):
-            ident = read_attachment_key(key)[0]
-            container = containers.get((peer, ident))
-            texts = (ident, *(cidr.partition("/")[0] for cidr in attachment.addresses))
-            for text in () if attachment.network else texts:
-                holders.setdefault(text, OrderedSet()).add((peer, container.project if container else NO_PROJECT))
-        for peer, _, name in facts.all(NameRecord):
-            owners = [owner for owner in holders.get(address_text(Address(name.address)), ()) if owner[0] == peer]
-            if owners and name.container != EXPORTED:
-                holders.setdefault(key_of(name.name), OrderedSet()).add_all(owners)
-        return holders
+    def _with_name(self, network: str, name: str) -> Iterator[tuple[PeerName, str]]:
+        key = key_on_network(name, network) if network else name_key_of(name, self._context.config.domain)
+        for peer, record in self._lookups.names_like(name):
+            if zone_key(record) != key or record.container == EXPORTED:
+                continue
+            if network:
+                yield peer, record.container
+            else:
+                # A record in the weave domain can have any address.
+                attachments = self._lookups.attachments_on(peer, address_text(Address(record.address)))
+                yield from ((peer, holder) for holder, attachment in attachments if not attachment.network)
 
-
-def _forms(name: NameRecord) -> tuple[str, ...]:
-    """Return the ways in which a target may refer to a name on a named network, each with a final dot."""
-    return key_of(name.name), key_of(f"{name.name.rsplit('.', 2)[0]}."), f"{address_text(Address(name.address))}."
+    def _on_any_network(self, target: Target) -> Iterator[tuple[PeerName, str]]:
+        """Yield the host and the holder of each container that the user may have meant with a target."""
+        if target.address is not None:
+            yield from ((peer, holder) for peer, holder, _ in self._lookups.attachments(address_text(target.address)))
+            return
+        facts = self._context.facts
+        name = key_of(f"{target.host.rstrip('.')}.").removesuffix(self._context.config.domain)
+        for peer, record in self._lookups.names_like(name):
+            without_network = f"{record.name.rsplit('.', 2)[0]}."
+            if is_in_network(record) and name in (key_of(record.name), key_of(without_network)):
+                yield peer, record.container
+        # The command replaces the name of a local container with its ID.
+        key = container_key(target.host)
+        for peer in facts.peers():
+            if container := facts.get(peer, key, ContainerRecord):
+                yield from ((peer, holder) for holder in container.holders)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import cached_property
 
 from core.attach.exposure import open_subnets
@@ -24,7 +24,7 @@ SHOWN_MAX = 5
 
 
 class NetworkMembers:
-    """A snapshot for one command or status request. The first query is O(hosts and attachments)."""
+    """A snapshot for one command or status request. The first query is O(hosts)."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -79,8 +79,8 @@ class NetworkMembers:
     @cached_property
     def _networks(self) -> list[str]:
         """The named networks that have containers."""
-        attachments = self._context.facts.all(AttachmentRecord)
-        return sorted(OrderedSet(record.network for _, _, record in attachments if record.network))
+        by_host = self._context.facts.summaries(AttachmentRecord, _named_networks)
+        return sorted(OrderedSet(network for networks in by_host.values() for network in networks))
 
 
 def network_name_problem(network: str) -> str:
@@ -88,3 +88,7 @@ def network_name_problem(network: str) -> str:
     if network and network.isprintable() and len(network.encode(errors="replace")) <= NETWORK_SIZE_MAX:
         return ""
     return f"{network[:64]!r} is not a valid network name: it must be printable, and 1 to {NETWORK_SIZE_MAX} bytes long"
+
+
+def _named_networks(attachments: Iterable[tuple[str, AttachmentRecord]]) -> tuple[str, ...]:
+    return tuple(OrderedSet(record.network for _, record in attachments if record.network))
