@@ -149,6 +149,10 @@ class Browser:
         """Set the preferred colour scheme to `light` or `dark`."""
         self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
 
+    def reduce_motion(self) -> None:
+        """Turn animations off. On a busy machine, the compositor's high-priority thread starves the page's scripts."""
+        self._call("Emulation.setEmulatedMedia", features=[{"name": "prefers-reduced-motion", "value": "reduce"}])
+
     def screenshot(self, path: Path) -> None:
         """Save a screenshot of the viewport as a PNG file."""
         path.write_bytes(base64.b64decode(self._call("Page.captureScreenshot", format="png")["data"]))

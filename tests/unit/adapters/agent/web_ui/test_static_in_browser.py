@@ -60,6 +60,7 @@ def url() -> Iterator[str]:
 def browser(url: str) -> Iterator[Browser]:
     with Browser() as opened:
         opened.device(1440, 900)
+        opened.reduce_motion()
         yield show(opened, url)
 
 
