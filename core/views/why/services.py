@@ -37,7 +37,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
             f"{_writer(evidence, newest)} removed it{received}", record.at_ms, newest.cited, is_main=True
         )
         return f"service {name} was removed", (last_change, *others)
-    status = next(service for service in evidence.past.services() if service.name == name)
+    status = _status_of(evidence, name)
     hosts = evidence.listed(record.hosts) or "all hosts"
     answering = f"healthy endpoints: {status.answering}"
     if not status.is_served:
@@ -54,6 +54,15 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
         *_endpoint_steps(evidence, record, status),
         *others,
     )
+
+
+def _status_of(evidence: Evidence, name: str) -> ServiceStatus:
+    """Prefer the running agent's status, which also knows this host's failed checks and occupied ports."""
+    snapshot = evidence.agent.snapshot
+    for service in () if snapshot is None else snapshot.status.services:
+        if service.name == name:
+            return service
+    return next(service for service in evidence.past.services() if service.name == name)
 
 
 def _is_valid(fact: ParsedFact[ServiceRecord]) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import ServiceSet, UnderlayChanged
+from core.events import PolicyExplain, ServiceSet, UnderlayChanged
 from tests.unit.core.services.service_host import Host, export
 
 
@@ -35,3 +35,13 @@ def test_export_without_ipv6_targets_is_noted_on_a_host_with_ipv6(address: str, 
     response = host.run_command(export("site", "80", target))
     for text in (response, "".join(host.services()[0].caveats)):
         assert ("site is IPv4 only" in text) == is_noted
+
+
+def test_why_does_not_call_the_path_to_such_an_import_fine() -> None:
+    host = host_with("192.0.2.1/24")
+    host.healthy["192.0.2.1:8096"] = ("192.0.2.1",)
+    host.attach("proxy")
+    host.run_command(ServiceSet("media", "import", "", (), ("192.0.2.1:8096",)))
+    explanation = host.run_command(PolicyExplain("proxy", "media", "8096"))
+    assert "ufw allow in on weave" in explanation
+    assert "the network is fine" not in explanation
