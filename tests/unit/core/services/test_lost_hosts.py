@@ -94,3 +94,9 @@ def test_route_to_a_dead_import_names_the_import() -> None:
 def test_reset_names_the_services_of_this_host(bound_to: tuple[str, ...], command: str | None) -> None:
     text = bound_services_text(without_cat(replace(GAME, hosts=bound_to)).past().describe())
     assert (text.split("'")[1] if text else None) == command
+
+
+def test_host_that_was_reset_serves_nothing_while_its_link_is_still_held() -> None:
+    hosts = without_cat(replace(GAME, hosts=(BOB,)), (ANN, "10.32.0.7"))
+    hosts.publish(BOB, gone(home_key(), HomeRecord))
+    assert hosts.past().services()[0].problem.endswith("(bob), so no host serves it")
