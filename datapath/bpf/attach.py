@@ -5,7 +5,7 @@ This is apart from `tc_filters.py`, because the sleeve's process imports that mo
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from datapath.bpf import tc_filters
 from datapath.netlink import changes
@@ -13,13 +13,19 @@ from datapath.netlink import changes
 
 def attach_program(index: int, parent: int, name: str, prog_fd: int) -> None:
     """Attach one of our programs, unless it is already there. No packet passes unfiltered while one is replaced."""
-    if not tc_filters.runs(index, parent, name, prog_fd):
-        changes.replace_bpf_filter(
-            index, parent, tc_filters.HANDLE, tc_filters.PRIORITY, tc_filters.NAME_PREFIX + name, prog_fd
-        )
+    _attach_missing(index, ((parent, name),), {name: prog_fd})
 
 
 def attach_container_programs(index: int, programs: Mapping[str, int]) -> None:
     """Attach our programs to the host side of a container's veth pair. `programs` are descriptors by name."""
-    for parent, name in tc_filters.CONTAINER_PROGRAMS:
-        attach_program(index, parent, name, programs[name])
+    _attach_missing(index, tc_filters.CONTAINER_PROGRAMS, programs)
+
+
+def _attach_missing(index: int, hooks: Iterable[tuple[int, str]], programs: Mapping[str, int]) -> None:
+    missing = [(parent, name) for parent, name in hooks if not tc_filters.runs(index, parent, name, programs[name])]
+    if missing:
+        changes.ensure_clsact(index)
+    for parent, name in missing:
+        changes.replace_bpf_filter(
+            index, parent, tc_filters.HANDLE, tc_filters.PRIORITY, tc_filters.NAME_PREFIX + name, programs[name]
+        )

@@ -134,6 +134,7 @@ def hold(interface: OldInterface) -> None:
     program = syscall.prog_load(DROP_ALL_BUT_ARP, "hold")
 
     def attach(link: Interface) -> None:
+        changes.ensure_clsact(link.index)
         for hook in HOOKS:
             changes.replace_bpf_filter(link.index, hook, HOLD_HANDLE, tc_filters.PRIORITY, "weave-migration", program)
 

@@ -137,10 +137,14 @@ def add_clsact(index: int) -> None:
     iproute.run(lambda ip: ip.tc("add", "clsact", index))
 
 
-def replace_bpf_filter(index: int, parent: int, handle: int, priority: int, name: str, prog_fd: int) -> None:
-    """Attach a direct-action eBPF filter to a clsact hook, atomically replacing the one with the same handle."""
+def ensure_clsact(index: int) -> None:
+    """Add the clsact qdisc unless it is there. An interface needs it before `replace_bpf_filter`."""
     with contextlib.suppress(FileExistsError):
         add_clsact(index)
+
+
+def replace_bpf_filter(index: int, parent: int, handle: int, priority: int, name: str, prog_fd: int) -> None:
+    """Attach a direct-action eBPF filter to a clsact hook, atomically replacing the one with the same handle."""
     options = {"parent": parent, "prio": priority, "fd": prog_fd, "name": name, "direct_action": True}
     iproute.run(lambda ip: ip.tc("replace-filter", "bpf", index, handle, **options))
 

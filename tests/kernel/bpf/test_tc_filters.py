@@ -31,6 +31,7 @@ def test_interface_without_hooks_has_no_programs(index: int) -> None:
 @in_new_namespace
 def test_program_of_other_software_is_a_filter_but_not_ours() -> None:
     with program_returning(0) as fd:
+        changes.ensure_clsact(ETH0)
         changes.replace_bpf_filter(ETH0, INGRESS, 1, 1, "cilium", fd)
     assert (tc_filters.has_filters(ETH0), tc_filters.attached(ETH0, INGRESS)) == (True, None)
 

@@ -271,6 +271,7 @@ def test_third_party_tc_filter_disables_the_vxlan_device_bypass(line: tuple[Host
     a, b, _ = line
     program_fd = b.driver._programs.fds["to_container"]
     index = b.run(lambda: socket.if_nametoindex("to1"))
+    b.run(lambda: changes.ensure_clsact(index))
     b.run(lambda: changes.replace_bpf_filter(index, tc_filters.INGRESS, 7, 7, "of others", program_fd))
     b.observe()
     try:
