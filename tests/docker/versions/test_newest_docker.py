@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 from collections.abc import Iterator
@@ -98,6 +99,9 @@ def test_newest_containerd_attaches_containers_through_cni(hosts: Hosts) -> None
 
 def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None:
     assert hosts[0].try_run("weave", "doctor").returncode == 0
+    for host in hosts:
+        findings = json.loads(host.try_run("weave", "doctor", "--json").stdout)
+        assert {item["verdict"] for item in findings if item["what"] == "firewall"} == {"ok"}, findings
 
 
 def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
