@@ -15,9 +15,10 @@ from collections.abc import Iterator
 
 from core.facts.keys import RETIRED_PREFIX, read_link_key, read_retired_key
 from core.facts.types import AddressRecord, LinkRecord, RetiredRecord, parse
+from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import PeerName
-from crdt.fact import Delta, Origin
+from crdt.fact import Delta, Fact, Origin
 from sim.checks.purge import has_received
 from sim.expected.state import Violation
 from sim.simulation import Simulation
@@ -32,6 +33,8 @@ class EphemeralChecks:
         self._ephemeral = {host.config.peer: host for host in simulation.world.hosts if host.config.ephemeral_ms}
         self._removals: dict[str, tuple[Origin, int, RetiredRecord]] = {}
         """The stream, sequence number and record of each peer's latest automatic removal."""
+        self._leases: OrderedSet[tuple[Origin, Fact]] = OrderedSet()
+        """The leases that have been checked. A commit with many deletions repeats all facts of its stream."""
 
     def persisted(self, host: Host, deltas: tuple[Delta, ...]) -> None:
         """Check the removals and leases that a host has written. Raises: Violation."""
@@ -40,7 +43,8 @@ class EphemeralChecks:
             body = None if fact.body is None else parse(fact.kind, fact.body)
             if isinstance(body, RetiredRecord) and fact.key.startswith(RETIRED_PREFIX):
                 self._removed(host, read_retired_key(fact.key), body, (origin, fact.seq))
-            elif isinstance(body, AddressRecord) and not body.why.marks:
+            elif isinstance(body, AddressRecord) and not body.why.marks and (origin, fact) not in self._leases:
+                self._leases.add((origin, fact))
                 self._leased(host, origin, body)
 
     def snapshot(self) -> None:
