@@ -121,7 +121,7 @@ class Checks:
         # The global observer, which has every fact from the moment at which it is durable on its writer's disk.
         self._store, self._facts = Store(), FactIndex(Origin("", 0))
         self._rings = RingChecks(simulation, self._facts)
-        self._reachability = ReachabilityChecks(simulation, self._store)
+        self._reachability = ReachabilityChecks(simulation)
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
         self._foreign_addresses = ForeignAddressChecks()
@@ -424,6 +424,7 @@ class Checks:
             self._restored_facts.saved(host, delta)
             result = self._store.join(delta)
             if isinstance(result, Joined):
+                self._reachability.saved(host, result)
                 self._facts.absorb(delta.origin, result.changed, result.removed)
                 if any(fact.key.startswith(RETIRED_PREFIX) for fact in delta.facts):
                     self._duplicates.record_removals()

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.config import Recovered
-from core.facts.keys import attachment_key
+from core.facts.keys import ATTACHMENT_PREFIX, attachment_key
 from core.facts.types import AttachmentRecord, parse
 from core.kernel.nat_objects import NatRules
 from core.kernel.objects import (
@@ -33,7 +33,7 @@ from core.kernel.objects import (
 )
 from core.kernel.plan import EXPOSED, attachment_of
 from core.replica import Replica
-from crdt.store import Store
+from crdt.store import Joined
 from sim.checks.traffic import drops_text
 from sim.expected.state import Violation
 from sim.simulation import Simulation
@@ -60,12 +60,12 @@ class ReachabilityChecks:
     agent's status reports that.
     """
 
-    def __init__(self, simulation: Simulation, store: Store) -> None:
-        """`store` is that of the global observer."""
+    def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._hosts = simulation.world.hosts
         self._traffic = simulation.world.traffic
-        self._store = store
+        self._grants: dict[tuple[str, str], tuple[str, ...]] = {}
+        """By peer and key, the addresses in the attachment record that was saved last."""
         self._snapshots = 0
         self._incarnations: dict[int, int] = {}
         self._blockers: dict[int, dict[tuple[str, ...], tuple[KernelObject, int, bool]]] = {}
@@ -76,6 +76,18 @@ class ReachabilityChecks:
         """Record the incarnation with which an agent starts, because it may switch to a new one."""
         self._incarnations[host.index] = recovered.origin.incarnation
         self._blockers.pop(host.index, None)
+
+    def saved(self, host: Host, joined: Joined) -> None:
+        """Record the addresses that a host has granted.
+
+        The order of the commits decides, because a restore may take a host back to an earlier incarnation.
+        """
+        for key in joined.removed:
+            self._grants.pop((host.config.peer, key), None)
+        for fact in joined.changed:
+            if fact.key.startswith(ATTACHMENT_PREFIX):
+                body = None if fact.body is None else parse(fact.kind, fact.body)
+                self._grants[host.config.peer, fact.key] = body.addresses if isinstance(body, AttachmentRecord) else ()
 
     def operated(self, host: Host, op: Op, _result: OpResult) -> None:
         """Check I5 on the objects that an operation affects. Raises: Violation."""
@@ -209,22 +221,12 @@ class ReachabilityChecks:
                 raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")
 
     def _granted(self, host: Host, endpoint: EndpointId) -> tuple[str, ...]:
-        """Return the durable addresses of an attachment, falling back to the facts of other incarnations."""
-        key = attachment_key(*endpoint)
-        incarnations = [origin for origin in self._store.origins() if origin.peer == host.config.peer]
-        # The running incarnation is not the highest if the clock was set back before a reinstall.
-        running = None if host.replica is None else host.replica.facts.me
-        for origin in sorted(incarnations, key=lambda origin: (origin != running, -origin.incarnation)):
-            stream = self._store.stream(origin)
-            fact = None if stream is None else stream.get(key)
-            if fact is not None:
-                body = None if fact.body is None else parse(fact.kind, fact.body)
-                return body.addresses if isinstance(body, AttachmentRecord) else ()
-        return ()
+        return self._grants.get((host.config.peer, attachment_key(*endpoint)), ())
 
     def _check_removal(self, host: Host, op: Op) -> None:
         """Check that an agent removes nothing before it can know whether the object is needed."""
         replica = host.replica
+        # Only the agent can tell whether it has caught up. If it believes that too early, I1 or I24 fails.
         if not isinstance(replica, Replica) or replica.mesh.in_sync:
             return
         if replica.facts.me.incarnation == self._incarnations[host.index]:
