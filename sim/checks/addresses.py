@@ -105,6 +105,7 @@ class NestedSubnetChecks:
 
 
 def _has_free_address_outside(replica: Replica, subnet: Subnet, narrower: OrderedSet[Subnet]) -> bool:
+    # Only the allocator knows what it has just reserved or given away. I27 fails if it overlooks free addresses.
     space = replica.allocator.space
     # An address for which a foreign device has answered is free, but unusable.
     if space is None or "probes.answered" in replica.marks:

@@ -4,6 +4,8 @@
 it keeps allocating from those ranges until it learns of the removal, so duplicates are unavoidable. This module exempts
 the addresses that such a host holds or allocates in that period, and no later ones. It also exempts the addresses that
 a reinstalled host allocates before its former peers reconnect.
+
+When a host learns of its removal is read from its facts, because that depends on gossip. I41 limits the delay.
 """
 
 from __future__ import annotations

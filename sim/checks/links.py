@@ -8,6 +8,8 @@ called links, and withdraws the others. The links are stable if all of these hol
 - At least one end needs each link for routing, and not merely as a shortcut for its own traffic.
 
 I9 (all containers reach each other) is checked only once the links are stable.
+
+Which links a host needs is its own choice, because many graphs are valid. I9 and I30 check that the graph works.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@
 The first three also hold for the addresses of hosts in these networks, for which `joined` has further rules.
 
 `invariants` calls this module after each event, and while the hosts converge.
+
+What a host knows is read from its facts, because it depends on gossip, and the choice of a subnet is the product's. I28
+and I38 check the result against the networks that the scenario names.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 I33: once faults have ended, every host calls the project of `sim.faults.projects` healthy exactly if it is, and warns
 exactly if it does not run as all hosts have placed it. The truth comes from Docker and the hosts' files in the world.
+
+For I6, the agent says which hosts are unreachable at this instant. I30 and I40 compare that with the world.
 """
 
 from __future__ import annotations

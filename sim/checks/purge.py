@@ -6,6 +6,8 @@
 - After faults end in a scenario with a short `purge_ms`, only the remaining hosts have streams, addresses and votes,
   and their records about the past are bounded. A purge may wait for a conflict in which every member has a record,
   because a stream has room for only one version of a policy or service.
+
+The agent decides when it purges, so the first rule follows its list. What must survive comes from the writers' disks.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The records at each DNS server must have the state and the project that Docker h
 project with a container must reserve the name of its service. Each discovery socket must list exactly the attached,
 running containers with shared labels. A container on a Docker network must have the names, policy labels and DNS relay
 that follow from its last description.
+
+Attachments are read from their host's facts, because a crash may lose the response to a request that has succeeded. I24
+checks that the acknowledged ones are among them.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@ I4  Hosts that hold the same records derive the same topology, numeric host IDs 
 I7  An agent's queues, timers and connections stay within their limits under all faults.
 
 The code calls a replicated record a fact, and an agent's state machine a replica. `invariants` runs these checks.
+
+I4 compares hosts with each other, so it cannot notice a mistake that all of them make; I2 and I9 do. For I7, only the
+agent can report the sizes of its queues.
 """
 
 from __future__ import annotations

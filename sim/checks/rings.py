@@ -4,6 +4,9 @@ The division of the range among hosts is called the ring. It is computed here fr
 have no gaps. Normally there must be only one ring. If a scenario launches hosts with different IP ranges or
 `--ipalloc-init` options, they form separate rings; then no addresses may pass between the rings, and every host must
 report the mismatch.
+
+Ownership exists only as facts, so the product's merge reads them here. The laws in `tests/laws` cover that merge, and
+I2 checks its outcome against the addresses that users have received.
 """
 
 from __future__ import annotations

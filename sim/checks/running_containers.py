@@ -50,6 +50,7 @@ def snapshot(simulation: Simulation) -> None:
     simulation.docker.forgotten_names.clear()
     for host in simulation.world.hosts:
         replica = host.replica
+        # Only the agent can tell when it has recovered its facts. I27 fails if it never does.
         if not isinstance(replica, Replica) or not replica.may_remove:
             continue
         for container, user, names in _running(simulation, host):
