@@ -28,6 +28,7 @@ from sim.faults.disks import (
     MountWritable,
     RollBack,
     SlowDisk,
+    StallDisk,
     Wipe,
 )
 from sim.faults.docker_plugin import (
@@ -193,6 +194,7 @@ __all__ = [
     "SlowApiServer",
     "SlowDisk",
     "Split",
+    "StallDisk",
     "StallLink",
     "Start",
     "StartApiServer",

@@ -100,7 +100,7 @@ class WriteChecks:
             outcome, *others = OrderedSet(outcomes.values())
             if others:
                 yield f"I29: the hosts disagree about {key}: {outcomes}"
-            elif key not in self._reported_lost and not self.observer.is_outside_model(key):
+            elif key not in self._reported_lost and key not in self._writes.outside_model:
                 durable = [write for write in writes if any(host.disk.lifetime in write.disks for host, _ in replicas)]
                 for rule in RULES:
                     yield from (f"I29: {key}: {problem}" for problem in rule(outcome, writes, durable))

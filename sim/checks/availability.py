@@ -9,6 +9,9 @@ from what is on the disks, never from the response:
 - It is ephemeral, and its lease may have expired. It must still restart a container that has only just stopped.
 - It is recovering: it has not caught up with a peer since it lost its journal, or since it started and connected.
 - It is leaving: it was removed, reset or shut down, or may be locked out.
+
+Which addresses a host owns and has leased is read from facts, because any division of the range is valid. I3 checks
+that no part lacks an owner, and I8 that no lease outlives its container.
 """
 
 from __future__ import annotations
@@ -72,8 +75,8 @@ class AvailabilityChecks:
 
     def applied(self, host: Host) -> None:
         """Record whether a host is impaired."""
-        disk, has_kernel_fault = host.disk, host.netlink.has_faults or host.kernel.foreign
-        if has_kernel_fault or host.is_paused or disk.is_full or disk.is_read_only or disk.slow_us:
+        has_kernel_fault = host.netlink.has_faults or host.kernel.foreign
+        if has_kernel_fault or host.is_paused or host.disk.is_failing:
             history, until_us = self._history(host), self._world.now_us + (REPAIR_US if has_kernel_fault else LIMIT_US)
             history.impaired_until_us = max(history.impaired_until_us, until_us)
 
@@ -100,9 +103,16 @@ class AvailabilityChecks:
 
     def may_allocate(self, host: Host) -> bool:
         """Return whether none of the exceptions applies to a running host, apart from a lack of addresses."""
-        if self._is_impaired(host) or self._is_recovering(host) or self._is_leaving(host):
+        if self._is_impaired(host) or self.is_recovering(host) or self.is_leaving(host):
             return False
         return not host.config.ephemeral_ms or self._has_lease(host)
+
+    def has_spare_address(self, host: Host) -> bool:
+        """Return whether a running host may allocate, and owns more free addresses than it has requests."""
+        universe, requests = host.config.universe, len(self._simulation.expected.pending[host.index])
+        if universe is None or not self.may_allocate(host):
+            return False
+        return all(self.free_count(host, hosts_of(part), host) > requests for part in universe.parts)
 
     def free_count(self, owner: Host, span: tuple[int, int], user: Host) -> int:
         """Return how many addresses in `[lo, hi)` a running host owns that have no lease, and that `user` could use."""
@@ -138,7 +148,7 @@ class AvailabilityChecks:
         user, universe = self._simulation.expected.users[host.index].get(pending.user), host.config.universe
         if user is None or universe is None or pending.kind not in STARTS or not (user.endpoint or user.is_attached):
             return False
-        if self._is_impaired(host) or self._is_recovering(host) or self._is_leaving(host):
+        if self._is_impaired(host) or self.is_recovering(host) or self.is_leaving(host):
             return False
         if pending.kind == "create-endpoint":
             return True
@@ -154,11 +164,13 @@ class AvailabilityChecks:
         is_damaged = self._is_recent(host, REPAIR_US, actions.DeleteKernelObject, actions.UnplugVeth)
         return is_damaged or self._world.now_us <= self._history(host).impaired_until_us
 
-    def _is_recovering(self, host: Host) -> bool:
+    def is_recovering(self, host: Host) -> bool:
+        """Return whether a host has yet to catch up with a peer after a start or the loss of its journal."""
         history = self._history(host)
         return not history.has_recovered or (history.caught_up_life != host.life and bool(host.links))
 
-    def _is_leaving(self, host: Host) -> bool:
+    def is_leaving(self, host: Host) -> bool:
+        """Return whether a host was removed, is being reset or shut down, or may be locked out."""
         simulation, peer = self._simulation, host.config.peer
         return (
             peer in simulation.called_dead

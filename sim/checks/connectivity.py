@@ -24,7 +24,7 @@ from core.types import address_of
 from sim import actions
 from sim.action import Action, ActionCategory
 from sim.checks import traffic
-from sim.checks.working_paths import SETTLED_US, Pair, WorkingPaths, are_connected
+from sim.checks.working_paths import SETTLED_US, Pair, WorkingPaths
 from sim.expected.state import User, Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -100,7 +100,7 @@ class ConnectivityChecks:
 
     def _is_overdue(self, one: Host, other: Host, loss: _Loss, failing_us: int) -> bool:
         now_us, paths, pair = self._world.now_us, self._paths, (one.index, other.index)
-        since_us = max(paths.since_us[pair], loss.since_us, self._frozen_relay_us(one, other))
+        since_us = max(paths.since_us[pair], loss.since_us, paths.frozen_relay_us(one, other))
         if now_us - since_us < SETTLED_US:
             return False
         changed_us = max(paths.changed_us, self._disturbed_us)
@@ -110,18 +110,12 @@ class ConnectivityChecks:
             return now_us > failing_us or is_repeated
         return now_us - max(failing_us, changed_us) >= FAILOVER_US or now_us - failing_us >= SETTLED_US
 
-    def _frozen_relay_us(self, one: Host, other: Host) -> int:
-        """Return when the traffic of two hosts may last have depended on a relay that could not adapt its routes."""
-        # A TCP connection alone proves no direct link: it stays open for a while after its path has failed.
-        direct_us = self._paths.direct_since_us(one, other) if are_connected(one, other) else None
-        return self._paths.frozen_us if direct_us is None else min(direct_us, self._paths.frozen_us)
-
     def _prober(self, host: Host) -> _Prober | None:
         """Return the container that has probed so far, or else the oldest one that is running."""
         users, tables = self._simulation.expected.users[host.index], host.kernel.tables()
         before = self._probers.get(host.index)
         for user in users.values() if before is None else (before.user, *users.values()):
-            if users.get(user.name) is not user or not (user.names or (user.is_attached and user.addresses)):
+            if users.get(user.name) is not user or not user.is_running:
                 continue
             plug = next((plug for plug in tables.plugs.values() if plug.endpoint[0] == user.interface_owner), None)
             if plug is not None and plug.is_up and plug.endpoint not in host.kernel.meddled:
@@ -136,9 +130,14 @@ class ConnectivityChecks:
             if isinstance(replica, Replica) and hosts[other].config.peer not in replica.mesh.next_hops:
                 yield (one, other), _Loss("routing", 0, "it has no route")
         pairs = [(one, other) for one, other in self._paths.since_us if one in probers and other in probers]
+        senders = {
+            index: traffic.container_of(
+                self._simulation, hosts[index], probers[index].plug, probers[index].user.network
+            )
+            for index in dict.fromkeys(one for one, _ in pairs)
+        }
         # Unicast comes first, because a broadcast would repair what the hosts have learned.
-        unicasts = {(one, other): self._unicast(hosts[one], hosts[other]) for one, other in pairs}
-        senders = dict.fromkeys(one for one, _ in pairs)
+        unicasts = {(one, other): self._unicast(senders[one], senders[other]) for one, other in pairs}
         broadcasts = {one: send(hosts[one], probers[one].plug, EVERYBODY) for one in senders}
         for one, other in pairs:
             since_us = max(probers[one].since_us, probers[other].since_us)
@@ -150,11 +149,9 @@ class ConnectivityChecks:
             is_due = self._world.now_us - max(since_us, self._paths.since_us[one, other]) >= SETTLED_US
             self.partition_probes += is_due and self._is_partitioned(hosts[one])
 
-    def _unicast(self, one: Host, other: Host) -> PacketTrace:
-        near, far = self._probers[one.index], self._probers[other.index]
-        sender = traffic.container_of(one, near.plug, near.user.network)
-        packet = traffic.allowed_packet(sender, traffic.container_of(other, far.plug, far.user.network))
-        return self._world.traffic.probe(one, near.plug, far.plug.mac, packet)
+    def _unicast(self, sender: traffic.Container, receiver: traffic.Container) -> PacketTrace:
+        packet = traffic.allowed_packet(sender, receiver)
+        return self._world.traffic.probe(sender.host, sender.plug, receiver.plug.mac, packet)
 
     def _unresolved(self, host: Host, user: User) -> str:
         """Return the name of a container if a host's DNS server is running, but does not have it."""

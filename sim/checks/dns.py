@@ -5,6 +5,9 @@ a short grace period for the records of a host that has just become unreachable 
 every registered name must resolve on all connected hosts, and no removed name may resolve anywhere. A container on
 a Docker network must then resolve the containers of that network, and no others. A name that its own Compose project
 has must not resolve to another project. `sim.checks.projects` checks the names that a host keeps for placed services.
+
+The periodic checks take reachability from the agent, because only that makes them exact while a failure is being
+detected. I30 and I40 compare the same records with the paths of the world.
 """
 
 from __future__ import annotations
@@ -115,15 +118,15 @@ class NameChecks:
             replica = host.replica
             if not isinstance(replica, Replica) or not host.is_serving:
                 continue
-            answered = dict.fromkeys(_served(host))
-            ours = dict.fromkeys(_published(replica, (host.config.peer,)))
-            required = {**ours, **dict.fromkeys(_published(replica, tuple(replica.zone.reached)))}
+            answered = dict.fromkeys(served_records(host))
+            ours = dict.fromkeys(published_records(replica, (host.config.peer,)))
+            required = {**ours, **dict.fromkeys(published_records(replica, tuple(replica.zone.reached)))}
             for record in required:
                 if record not in answered:
                     raise Violation(f"I6: {host.name} does not resolve {record[0]} to {record[1]}, which is reachable")
             # The DNS server of a paused agent keeps serving its last records.
             held_down = tuple(peer for peer in self._lately(host) if peer not in replica.zone.reached)
-            possible = {**required, **dict.fromkeys(_published(replica, held_down))}
+            possible = {**required, **dict.fromkeys(published_records(replica, held_down))}
             for record in () if host.is_paused else answered:
                 if record not in possible:
                     raise Violation(f"I6: {host.name} resolves {record[0]} to {record[1]}, which is not reachable")
@@ -157,8 +160,8 @@ class NameChecks:
             promised.update((record, holder.name) for record in manual_names.promised(holder.index))
         for host, replica in replicas:
             problems.extend(_orphans(host, replica))
-            answered = dict.fromkeys(_served(host))
-            expected = dict.fromkeys(_published(replica, (host.config.peer, *replica.mesh.next_hops)))
+            answered = dict.fromkeys(served_records(host))
+            expected = dict.fromkeys(published_records(replica, (host.config.peer, *replica.mesh.next_hops)))
             missing = [record for record in (*expected, *promised) if record not in answered]
             if missing:
                 name, what = missing[0]
@@ -226,7 +229,8 @@ def _orphans(host: Host, replica: Replica) -> Iterator[str]:
             yield f"{host.name} still publishes {record.name} for {record.container}, which is not attached"
 
 
-def _served(host: Host) -> Iterator[DnsRecord]:
+def served_records(host: Host) -> Iterator[DnsRecord]:
+    """Yield the records that a host's DNS server resolves, without last-known ones."""
     for key, answers in host.served.items():
         for record in answers.hosts:
             yield key, address_text(record.address)
@@ -237,7 +241,7 @@ def _served(host: Host) -> Iterator[DnsRecord]:
         assert answers != NameAnswers(key), "names without records are removed"
 
 
-def _published(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[DnsRecord]:
+def published_records(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[DnsRecord]:
     """Yield the DNS records of some peers, according to a replica's facts."""
     for peer in peers:
         for _, name in replica.facts.of(peer, NameRecord):

@@ -48,13 +48,19 @@ I34 After faults end, every host publishes the facts that describe it.
 I35 A host whose disk is restored or wiped loses no fact that a restart keeps, apart from the documented exceptions.
 I36 Groups that were separated with `weave forget` stay apart through restarts and restores, until `weave connect`.
 I37 Forgetting a retired host separates no others.
+I38 Also during faults, what a policy or a network forbids never arrives, once the enforcing host has learned of it.
+I39 Also during faults, a service forwards to its reachable, healthy endpoints, and only the hosts that it names listen.
+I40 A host without any path leaves the DNS records and services of the others within 25 s, or 60 s if a disk fails.
+I41 On a healthy network, a saved fact reaches all connected hosts within 5 s.
+I42 A working agent repairs within 3 s what its kernel reports as deleted or changed.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
 `reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
 `networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
 `address_requests`, I32 in `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I35 in `restored_facts`,
-I36 and I37 in `separation`, and the others here, in `rings` and in `replicas`.
+I36 and I37 in `separation`, I38 in `forbidden_traffic`, I39 in `service_availability`, I40 in `lost_hosts`, I41 and I42
+in `notifications`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -79,7 +85,17 @@ from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.action import Action
-from sim.checks import host_facts, projects, readiness, reinstalls, running_containers, traffic
+from sim.checks import (
+    host_facts,
+    lost_hosts,
+    notifications,
+    projects,
+    readiness,
+    reinstalls,
+    running_containers,
+    service_availability,
+    traffic,
+)
 from sim.checks import services as serving
 from sim.checks.acknowledged_writes import WriteChecks
 from sim.checks.address_requests import AddressRequestChecks
@@ -88,8 +104,10 @@ from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.availability import REPAIR_US, AvailabilityChecks
 from sim.checks.cluster import ClusterChecks
 from sim.checks.connectivity import ConnectivityChecks
+from sim.checks.deadlines import Conditions, DeadlineChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
+from sim.checks.forbidden_traffic import ForbiddenTrafficChecks
 from sim.checks.kept_addresses import KeptAddressChecks
 from sim.checks.lans import LanChecks
 from sim.checks.links import LinkChecks
@@ -148,6 +166,11 @@ class Checks:
         self.connectivity = ConnectivityChecks(simulation, self._paths)
         self.requests = AddressRequestChecks(
             simulation, self._facts, rings=self._rings, availability=self._availability, paths=self._paths
+        )
+        conditions = Conditions(simulation, self._paths, self._availability)
+        self._forbidden_traffic = ForbiddenTrafficChecks(conditions)
+        self._deadlines = DeadlineChecks(
+            conditions, (*service_availability.RULES, *lost_hosts.RULES, *notifications.RULES)
         )
 
     # Checks on each event.
@@ -275,11 +298,13 @@ class Checks:
     # Periodic checks.
 
     def probe(self) -> None:
-        """Check I27 and I30, which count seconds. This is cheaper than `snapshot`."""
+        """Check the invariants that count seconds. This is cheaper than `snapshot`."""
         self._paths.look()
         self._separation.snapshot()
         self.connectivity.snapshot()
         self._availability.snapshot()
+        self._forbidden_traffic.probe()
+        self._deadlines.probe()
 
     def snapshot(self) -> None:
         """Check the invariants that hold for the whole cluster at any time."""
@@ -326,6 +351,7 @@ class Checks:
         if len({replica.store.digest.root: None for _, replica in replicas}) > 1:
             problems.append(_difference(replicas))
         for host, replica in replicas:
+            # This shows only that the reconciler has finished. I9, I13, I24 and I28 check what the agent desires.
             want = {item.key: item for item in replica.desired()}
             have = {item.key: item for item in host.kernel.observe()}
             if want != have:

@@ -13,12 +13,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.facts.types import JoinedRecord
-from core.kernel.nat_objects import NatRules, Services
+from core.kernel.nat_objects import NatRules
 from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.services.status import ServiceStatus
-from core.types import Cidr, address_of, address_text, cidr_of
+from core.types import Cidr, Subnet, address_of, address_text, cidr_of
 from sim.expected.services import Promised, name_of
 from sim.expected.state import User, Violation
 from sim.simulation import Simulation
@@ -61,25 +61,43 @@ class JoinedChecks:
                     yield from self._port_problems(host, number, promised, services.get(name_of(number)))
 
     def _membership_problems(self, host: Host, replica: Replica, services: dict[str, ServiceStatus]) -> Iterator[str]:
-        exposures = self._simulation.expected.services.exposures
-        records = [record for _, record in replica.facts.of(host.config.peer, JoinedRecord)]
-        needed = OrderedSet(network for (index, network), is_so in exposures.items() if index == host.index and is_so)
-        for service in services.values():
-            names = [target.partition(":")[0] for target in service.targets]
-            has_target = any(user.container in names for user in self._containers(service.network, host))
-            if has_target or not service.hosts or host.config.peer in service.hosts:
-                needed.add(service.network)
+        """A host has one address in each network that needs it, or reports why not, and has none in the others."""
+        records = {record.network: record for _, record in replica.facts.of(host.config.peer, JoinedRecord)}
+        needed = OrderedSet(self._needed_networks(host, services))
         held = [network for _, network in self._in_kernel(host)]
         for network in needed:
-            if network not in held and not any(record.network == network and record.problem for record in records):
+            has_reason = network in records and records[network].problem
+            if network not in held and not has_reason:
                 yield f"I26: {host.name} has no address in {network}, and reports no reason"
-        for network in (*held, *(record.network for record in records)):
-            is_exposed = any(record.network == network and record.is_exposed for record in records)
-            may_be_exposed = is_exposed and exposures.get((host.index, network)) is not False
-            if held.count(network) > 1 or not (network in needed or may_be_exposed):
+        for network in (*held, *records):
+            is_wanted = network in needed or self._may_be_exposed(host, records.get(network))
+            if held.count(network) > 1 or not is_wanted:
                 yield f"I26: {host.name} keeps an address or a record in {network} that nothing needs"
 
+    def _needed_networks(self, host: Host, services: dict[str, ServiceStatus]) -> Iterator[str]:
+        """Yield the networks on which a host is exposed, serves a port or runs a target.
+
+        The services are those that it lists, because one whose response was lost needs an address too. I29 and
+        `_port_problems` compare that list with the users' commands.
+        """
+        for (index, network), is_exposed in self._simulation.expected.services.exposures.items():
+            if index == host.index and is_exposed:
+                yield network
+        for service in services.values():
+            names = [target.partition(":")[0] for target in service.targets]
+            runs_target = any(user.container in names for user in self._containers(service.network, host))
+            listens = not service.hosts or host.config.peer in service.hosts
+            if runs_target or listens:
+                yield service.network
+
+    def _may_be_exposed(self, host: Host, record: JoinedRecord | None) -> bool:
+        """Return whether a host records an exposure that no acknowledged `weave hide` has ended."""
+        if record is None or not record.is_exposed:
+            return False
+        return self._simulation.expected.services.exposures.get((host.index, record.network)) is not False
+
     def _address_problems(self, host: Host) -> Iterator[str]:
+        """A host's address is in the subnet of its network, and no container has it."""
         users = (user for users in self._simulation.expected.users for user in users.values() if user.network)
         containers = [(user.network, address_of(text)) for user in users for text in user.addresses]
         for cidr, network in self._in_kernel(host):
@@ -94,27 +112,34 @@ class JoinedChecks:
     def _port_problems(
         self, host: Host, number: int, promised: Promised, service: ServiceStatus | None
     ) -> Iterator[str]:
+        """An acknowledged service forwards to exactly its targets, on exactly the hosts that it names."""
         if (service is None) != promised.is_gone:
             yield f"I13: {host.name} {'still has' if service else 'does not know'} service s{number}"
         port = self._simulation.expected.services.port_of(number)
-        listeners = (item for table in host.kernel.observe() if isinstance(table, Services) for item in table.listeners)
-        actual = [(item.address, target) for item in listeners if item.port == port for target, _ in item.targets]
-        is_served = service is not None and (not service.hosts or host.config.peer in service.hosts)
-        expected = sorted(self._forwarding(host, promised)) if is_served else []
+        listeners = (listener for listener in host.kernel.listeners() if listener.port == port)
+        actual = [(listener.address, target) for listener in listeners for target, _ in listener.targets]
+        expected = sorted(self._forwarding(host, promised)) if promised.listens_on(host.index) else []
         if sorted(actual) != expected:
             yield f"I13: service s{number} of {promised.network} on {host.name} forwards {actual}, not {expected}"
 
     def _forwarding(self, host: Host, promised: Promised) -> Iterator[tuple[str, str]]:
         """Yield the addresses on which a host must listen for a service, each with a target. Empty stands for all."""
-        for own in (cidr for cidr, network in self._in_kernel(host) if network == promised.network):
+        for own in self._addresses_in(promised.network, host):
             if not promised.container:
                 yield address_text(own.address), EXTERNAL_SERVER
             for other in self._simulation.world.hosts:
-                # Only a host with an address in the subnet can check a container.
-                if any((cidr.subnet, name) == (own.subnet, promised.network) for cidr, name in self._in_kernel(other)):
-                    users = self._containers(promised.network, other)
-                    addresses = (user.addresses[0] for user in users if user.container == promised.container)
-                    yield from (("", address) for address in addresses if address_of(address) in own.subnet)
+                yield from (("", address) for address in self._targets_on(other, promised, own.subnet))
+
+    def _targets_on(self, host: Host, promised: Promised, subnet: Subnet) -> Iterator[str]:
+        """Yield a host's targets of an export in one subnet. It can check them only if it has an address there."""
+        if all(cidr.subnet != subnet for cidr in self._addresses_in(promised.network, host)):
+            return
+        for user in self._containers(promised.network, host):
+            if user.container == promised.container and address_of(user.addresses[0]) in subnet:
+                yield user.addresses[0]
+
+    def _addresses_in(self, network: str, host: Host) -> list[Cidr]:
+        return [cidr for cidr, name in self._in_kernel(host) if name == network]
 
     def _containers(self, network: str, host: Host) -> list[User]:
         users = self._simulation.expected.users[host.index].values()

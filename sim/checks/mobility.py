@@ -36,7 +36,7 @@ class MobilityChecks:
     notifications. In those cases, the entry is left to expire by itself.
 
     A slow disk extends the deadline by its delay, because a host reports misdirected frames in a replicated record, and
-    must write that record to disk before sending it.
+    must write that record to disk before sending it. A stalled disk suspends the deadline.
 
     There is also no deadline while the holder's agent cannot know that its latest announcement was lost: a path failed
     briefly, or another host has outdated broadcast trees, and the agent has seen no link change since. Its next
@@ -150,12 +150,15 @@ class MobilityChecks:
         return (other, target) if self._traffic.neighbours.resolve(host, plug, ip) == target.mac else None
 
     def _can_announce(self, holder: Host, host: Host) -> bool:
-        """Return whether the holder's agent can announce the move, and is connected to the sender's agent."""
+        """Return whether the holder's agent can announce the move, and is connected to the sender's agent.
+
+        The deadline is shorter than a reconnection, so it must start when the agents see one. I30 limits that time.
+        """
         one, other = holder.replica, host.replica
         if not isinstance(one, Replica) or not isinstance(other, Replica):
             return False
         if holder.is_paused or host.is_paused or holder.netlink.has_faults or holder.netlink.is_mute:
             return False
-        if not one.mesh.in_sync:
+        if holder.disk.is_stalled or host.disk.is_stalled or not one.mesh.in_sync:
             return False
         return holder is host or (host.config.peer in one.mesh.reached and holder.config.peer in other.mesh.reached)

@@ -3,23 +3,25 @@
 The kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. A
 change takes time to reach the kernel, especially if operations fail, so a difference is a violation only if it
 persists. An interface must have its policies as soon as it comes up, unless they have just changed.
+
+`expected_policies` says which policies a host must know. The peers are those of the agent's compiler, because it may
+attribute a contested address to either holder. I28 and I38 take them from the world.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import product
+from itertools import islice, product
 
-from core.facts.keys import attachment_key, node_key
-from core.facts.types import AttachmentRecord, NodeRecord
+from core.facts.keys import attachment_key
+from core.facts.types import AttachmentRecord
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, RetryLater, Verb
-from core.kernel.policy_objects import NO_SET
+from core.kernel.policy_objects import NO_SET, SetId
 from core.policy.equivalence_classes import Workload
-from core.policy.model import Block, Policy, Rule, evaluate, names_port, order
 from core.policy.parse_network_policy import DEFAULT_NAMESPACE
-from core.policy.workloads import workload_of
 from core.replica import Replica
-from core.types import Address, Subnet, address_text, cidr_of, is_v4
+from core.types import Address, address_text, cidr_of
+from sim.checks.expected_policies import expected_policies, expected_workload
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -43,6 +45,7 @@ class PolicyChecks:
     """Checks the hosts that have network policies."""
 
     def __init__(self, simulation: Simulation) -> None:
+        self._simulation = simulation
         self._world = simulation.world
         self._revisions: dict[int, tuple[int, int]] = {}
         self._since_us: dict[tuple[int, str], int] = {}
@@ -73,10 +76,9 @@ class PolicyChecks:
         workload = replica.policy.tables.classes.workloads.get((host.config.peer, endpoint[0]))
         if workload is None or endpoint in host.kernel.meddled:
             return
-        port = host.kernel.tables().filter.ports.get(endpoint)
+        enforced = expected_policies(self._simulation, host, replica)
         for is_into in (True, False):
-            number = NO_SET if port is None else port.into if is_into else port.out_of
-            if selecting(replica, workload, is_into=is_into) and number == NO_SET:
+            if enforced.selecting(workload, is_into=is_into) and _set_of(host, endpoint, is_into=is_into) == NO_SET:
                 raise Violation(f"I17: {endpoint[0]} at {host.name} is up, but the kernel has no policy for it")
 
     def snapshot(self) -> None:
@@ -88,7 +90,7 @@ class PolicyChecks:
         for host in self._world.hosts:
             if not isinstance(host.replica, Replica) or host.is_paused:
                 continue
-            for leak in leaks(host, host.replica):
+            for leak in _leaks(self._simulation, host, host.replica):
                 since_us = self._since_us[host.index, leak] = before.get((host.index, leak), now_us)
                 if now_us - since_us > LASTS_US:
                     raise Violation(f"I17: {leak} at {host.name} for {LASTS_US // 1_000_000} s")
@@ -98,7 +100,7 @@ class PolicyChecks:
         for host, replica in replicas:
             if replica.policy.is_active and host.kernel.policy != replica.policy.tables.entries:
                 yield f"the policy tables of {host.name} are not as desired"
-            yield from (f"I17: {leak} at {host.name}" for leak in leaks(host, replica))
+            yield from (f"I17: {leak} at {host.name}" for leak in _leaks(self._simulation, host, replica))
             yield from _wrong_holders(host, replica, [other for other, _ in replicas])
 
 
@@ -118,75 +120,41 @@ def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterato
                 yield f"{host.name} attributes {text} to {key[1]} in its policies, but {holders[0][1]} has it"
 
 
-def leaks(host: Host, replica: Replica) -> Iterator[str]:
-    """Yield the traffic that a host's kernel allows although the policies known to that host deny it."""
-    if not replica.policy.is_active:
-        return
-    known, me = replica.policy.tables.classes.workloads, host.config.peer
-    tables, holder = host.kernel.tables(), replica.policy.tables.holder
-    given = ((address, key) for key, workload in known.items() for address in workload.addresses)
-    others = [(address, known[key]) for address, key in given if holder(address) == key][:OTHERS_MAX]
-    for endpoint in (plug.endpoint for plug in tables.plugs.values() if plug.is_up):
-        own, port = known.get((me, endpoint[0])), tables.filter.ports.get(endpoint)
-        record = replica.facts.get(me, attachment_key(*endpoint), AttachmentRecord)
-        if own is None or record is None:
-            continue
-        # No host allocates from slot 0.
-        unknown = [(Address(cidr_of(text).subnet.lo + 1), UNKNOWN) for text in record.addresses if record.network]
-        for is_into in (True, False):
-            policies = selecting(replica, own, is_into=is_into)
-            number = NO_SET if port is None else port.into if is_into else port.out_of
-            for end, service in product((*others, *unknown), TESTED_PORTS) if policies else ():
-                passes = end[1] is not own and tables.filter.is_allowed(number, end[0], *service)
-                if passes and not is_allowed(replica, policies, end, service, is_into=is_into):
-                    other = f"{'from' if is_into else 'to'} {address_text(end[0])}"
-                    yield f"{endpoint[0]} allows traffic {other} on {service[0]}/{service[1]}"
+def _leaks(simulation: Simulation, host: Host, replica: Replica) -> Iterator[str]:
+    """Yield the traffic that a host's kernel allows although the policies that have reached that host deny it."""
+    enforced, rules = expected_policies(simulation, host, replica), host.kernel.tables().filter
+    for plug in simulation.world.traffic.plugs(host) if enforced.policies else ():
+        container, peers = plug.endpoint[0], _peers_of(replica, plug.endpoint)
+        workload = expected_workload(simulation, host, replica, container)
+        for is_into, direction in ((True, "from"), (False, "to")):
+            policies = enforced.selecting(workload, is_into=is_into)
+            installed = _set_of(host, plug.endpoint, is_into=is_into)
+            for peer, (protocol, port) in product(peers, TESTED_PORTS) if policies else ():
+                passes = rules.is_allowed(installed, peer[0], protocol, port)
+                if passes and not enforced.allows(policies, peer, (protocol, port), is_into=is_into):
+                    yield f"{container} allows traffic {direction} {address_text(peer[0])} on {protocol}/{port}"
 
 
-def published_workload(replica: Replica, container: str) -> Workload:
-    """Return a local container's namespace, labels and cluster, independently of the policy compiler."""
-    me = replica.config.peer
-    record, node = workload_of(replica.facts, me, container), replica.facts.get(me, node_key(), NodeRecord)
-    labels = tuple(text.partition("=")[::2] for text in record.labels) if record else ()
-    return Workload(record.namespace if record else DEFAULT_NAMESPACE, labels, cluster=node.cluster if node else "")
-
-
-def is_allowed(
-    replica: Replica, policies: list[Policy], end: tuple[Address, Workload], to: tuple[int, int], *, is_into: bool
-) -> bool:
-    """Return whether a direct evaluation of the policies allows traffic with a peer."""
-    address, other = end
-    protocol, port = to
-
-    def matches(rule: Rule) -> bool:
-        if rule.ports and not any(names_port(entry, protocol, port, ()) for entry in rule.ports):
-            return False
-        return rule.peers is None or any(
-            peer.has(Subnet(address, 32 if is_v4(address) else 128))
-            if isinstance(peer, Block)
-            else other.namespace is not None
-            and peer.selects(
-                replica.policy.tables.classes.labels_of(other.namespace, other.cluster), dict(other.labels)
-            )
-            for peer in rule.peers
-        )
-
-    return evaluate(policies, is_into=is_into, matches=matches).is_allowed
-
-
-def selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[Policy]:
-    """Return the policies in the registry that select a container."""
-    if workload.namespace is None:
+def _peers_of(replica: Replica, endpoint: EndpointId) -> list[tuple[Address, Workload]]:
+    """Return the peers against which an interface is tested; none if its host has no record of it."""
+    tables, me = replica.policy.tables, replica.config.peer
+    record = replica.facts.get(me, attachment_key(*endpoint), AttachmentRecord)
+    if record is None:
         return []
-    namespace_labels = replica.policy.tables.classes.labels_of(workload.namespace, workload.cluster)
-    contents = (known.content for known in replica.policy.registry.known.values())
-    return sorted(
-        (
-            policy
-            for policy in contents
-            if isinstance(policy, Policy)
-            and policy.rules(is_into=is_into) is not None
-            and policy.subject.selects(namespace_labels, dict(workload.labels))
-        ),
-        key=order,
+    known = (
+        (address, workload)
+        for key, workload in tables.classes.workloads.items()
+        for address in workload.addresses
+        if key != (me, endpoint[0]) and tables.holder(address) == key
     )
+    # No host allocates from slot 0.
+    unknown = [(Address(cidr_of(text).subnet.lo + 1), UNKNOWN) for text in record.addresses if record.network]
+    return [*islice(known, OTHERS_MAX), *unknown]
+
+
+def _set_of(host: Host, endpoint: EndpointId, *, is_into: bool) -> SetId:
+    """Return the set of policies that the kernel applies to an interface in one direction."""
+    port = host.kernel.tables().filter.ports.get(endpoint)
+    if port is None:
+        return NO_SET
+    return port.into if is_into else port.out_of

@@ -31,8 +31,16 @@ CHANGING_KEYS = (
 HARMLESS_STEPS = (
     *(actions.BackUp, actions.RollBack, actions.Wipe, actions.Kill, actions.Start),
     *(actions.Split, actions.Cut, actions.Heal, actions.Repair, actions.Reset, actions.Delay, actions.StallLink),
+    *(actions.Block, actions.Unblock, actions.KillSleeve),
 )
 """The steps that end no fact. Any other may end the facts of a type that is not in `ENDED_BY`."""
+LOCAL_STEPS = (
+    *(actions.AllocateAddresses, actions.AddName, actions.RemoveName, actions.LabelContainer),
+    *(actions.Detach, actions.ExitContainer, actions.SetContainerState, actions.SetEndpointHealth),
+    *(actions.RenamePluginContainer, actions.SignalPluginContainer),
+    *(actions.FillDisk, actions.FreeDiskSpace, actions.SlowDisk, actions.StallDisk),
+)
+"""The steps that end no fact of another host."""
 _DEPARTURES = (
     *(actions.ResetHost, actions.Reinstall, actions.Retire, actions.ReplaceHost, actions.ReplaceMachine),
     *(actions.RemovePeers, actions.RemoveDead, actions.DeleteNode, actions.Revoke, actions.Lock, actions.DeleteHostKey),
@@ -99,13 +107,17 @@ class RestoredFactChecks:
             # In the same incarnation, the backup was current, or the host has overtaken its peers' copy (I1, I29).
             if restore is None or replica.facts.me == restore.origin or restore.origin in self._simulation.forks:
                 continue
-            lost = [key for key, kind in restore.missing.items() if not self._may_have_ended(kind, restore)]
+            lost = [key for key, kind in restore.missing.items() if not self._may_have_ended(host, kind, restore)]
             if lost:
                 yield f"I35: {host.name} has not recovered {', '.join(lost)}"
 
-    def _may_have_ended(self, kind: type[types.Body], restore: _Restore) -> bool:
+    def _may_have_ended(self, host: Host, kind: type[types.Body], restore: _Restore) -> bool:
         since_us = restore.at_us - TAKES_EFFECT_US
-        steps = [step for (step, _), at_us in self._simulation.applied_us.items() if at_us >= since_us]
+        steps = [
+            step
+            for (step, place), at_us in self._simulation.applied_us.items()
+            if at_us >= since_us and (place == host.index or step not in LOCAL_STEPS)
+        ]
         if kind in ENDED_BY:
             return any(step in ENDED_BY[kind] for step in steps)
         return any(step not in HARMLESS_STEPS for step in steps)

@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from core.facts.causes import Cause
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
-from core.kernel.nat_objects import Services
 from core.kernel.objects import ContainerAddress
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.services.listeners import TARGETS_MAX
 from core.types import Address, address_of, address_text, cidr_of
 from sim.checks.readiness import is_ready
+from sim.expected.services import Promised, name_of
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import TOGETHER
@@ -28,50 +28,50 @@ Targets = OrderedSet[tuple[str, int]]
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
     """Yield a problem for each host whose services differ from the expected state."""
-    services = simulation.expected.services
-    present = {host.index: None for host, _ in replicas}
+    services, present = simulation.expected.services, [host.index for host, _ in replicas]
     # A listener needs an address in its endpoints' subnets, whose owners may stay down or be in another ring.
     may_lack_address = len(present) < len(simulation.world.hosts) or "two-rings" in simulation.scenario.allow
     for number, promised in services.sure():
-        if promised.network:
-            # `sim.checks.joined` checks it.
+        # `joined` checks named networks. The service of a host that stays down may never have reached another.
+        if promised.network or promised.host not in present:
             continue
-        if promised.host not in present:
-            # The service may never have reached another host.
-            continue
-        healthy = [
-            (target, is_ready(simulation, host, holder))
-            for host, replica in replicas
-            for holder, target in _healthy_endpoints(host, replica, promised.container)
-        ]
-        is_any_ready = any(ready for _, ready in healthy)
-        expected = OrderedSet(target for target, ready in healthy if ready or not is_any_ready)
+        name, endpoints = name_of(number), _expected_targets(simulation, replicas, promised)
         for host, replica in replicas:
-            service = next((item for item in replica.services.describe() if item.name == f"s{number}"), None)
-            targets = _installed_targets(host, services.port_of(number))
+            status = next((item for item in replica.services.describe() if item.name == name), None)
+            targets = installed_targets(host, services.port_of(number))
             if promised.is_gone:
-                if service is not None or targets:
-                    yield f"service s{number} was removed, but {host.name} still has it"
-                continue
-            if service is None:
-                yield f"{host.name} does not know service s{number}"
-                continue
-            if service.hosts and host.config.peer not in service.hosts:
-                expected_here: Targets = OrderedSet()
-            elif service.problem and may_lack_address and not _is_exposed_for(host, expected):
-                continue
-            elif not expected:
-                # Endpoints on hosts that stay down may still be tried when there are no others.
-                continue
-            else:
-                expected_here = expected
-            if not _is_complete(targets, expected_here):
-                yield f"service s{number} on {host.name} forwards to {sorted(targets)}, not {sorted(expected_here)}"
+                if status is not None or targets:
+                    yield f"service {name} was removed, but {host.name} still has it"
+            elif status is None:
+                yield f"{host.name} does not know service {name}"
+            elif not promised.listens_on(host.index):
+                if targets:
+                    yield f"service {name} on {host.name} forwards to {sorted(targets)}, not []"
+            # Without any endpoints, those on hosts that stay down may still be tried.
+            elif endpoints and not _is_complete(targets, endpoints):
+                lacks_address = not all(has_address_for(host, address) for address, _ in endpoints)
+                if not (lacks_address and may_lack_address and status.problem):
+                    yield f"service {name} on {host.name} forwards to {sorted(targets)}, not {sorted(endpoints)}"
 
 
-def _is_exposed_for(host: Host, targets: Targets) -> bool:
-    subnets = [cidr_of(item.cidr).subnet for item in host.kernel.exposed()]
-    return all(any(address_of(text) in subnet for subnet in subnets) for text, _ in targets)
+def has_address_for(host: Host, address: str) -> bool:
+    """Return whether a host has an overlay address in the subnet of an endpoint."""
+    return any(address_of(address) in cidr_of(item.cidr).subnet for item in host.kernel.exposed())
+
+
+def installed_targets(host: Host, port: int) -> Targets:
+    """Return the endpoints to which a host's kernel forwards a port."""
+    return OrderedSet(target for item in host.kernel.listeners() if item.port == port for target in item.targets)
+
+
+def _expected_targets(simulation: Simulation, replicas: list[tuple[Host, Replica]], promised: Promised) -> Targets:
+    healthy = [
+        (target, is_ready(simulation, host, holder))
+        for host, replica in replicas
+        for holder, target in _healthy_endpoints(host, replica, promised.container)
+    ]
+    is_any_ready = any(ready for _, ready in healthy)
+    return OrderedSet(target for target, ready in healthy if ready or not is_any_ready)
 
 
 def _is_complete(targets: Targets, expected: Targets) -> bool:
@@ -86,7 +86,8 @@ def _is_complete(targets: Targets, expected: Targets) -> bool:
 def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, tuple[str, int]]]:
     """Yield a host's healthy endpoints with their containers: those of one container, or of the shared DNS name.
 
-    They are read from the host's own facts, because the response to an attach request may have been lost.
+    They are read from the host's own facts, because the response to an attach request may have been lost. I39
+    takes the acknowledged ones from the world.
     """
     facts, me = replica.facts, host.config.peer
     if container:
@@ -103,12 +104,3 @@ def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator
         holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, ContainerAddress)}
         if holder not in host.sick and holder in holders:
             yield holder, (address, 80)
-
-
-def _installed_targets(host: Host, port: int) -> Targets:
-    targets: Targets = OrderedSet()
-    for item in host.kernel.observe():
-        for listener in item.listeners if isinstance(item, Services) else ():
-            if listener.port == port:
-                targets.add_all(listener.targets)
-    return targets

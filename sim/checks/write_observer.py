@@ -5,11 +5,11 @@ It also checks the first rule of I29: a command that is acknowledged has written
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, field
 
 from core.effects import Answer, Ok
-from core.events import CommandReceived, Event, Received
+from core.events import CommandReceived, Event, PoliciesListed, Received, Started
 from core.facts.keys import POLICY_PREFIX
 from core.facts.types import PolicyRecord, ServiceRecord, parse
 from core.ordered_set import OrderedSet
@@ -18,7 +18,18 @@ from core.replica import Replica
 from core.types import PeerName, RequestId
 from crdt.fact import Delta, Fact
 from sim.expected.state import Violation
-from sim.expected.writes import Intent, Record, Write, intents_of, replaced_by, value_of
+from sim.expected.writes import (
+    REMOVAL,
+    HostKnowledge,
+    Intent,
+    Record,
+    Write,
+    intents_of,
+    key_of,
+    policy_value,
+    replaced_by,
+    value_of,
+)
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -44,6 +55,8 @@ class _Agent:
 
     requests: list[_Request] = field(default_factory=list)
     reached: OrderedSet[Write] = field(default_factory=OrderedSet)
+    accepted: OrderedSet[Write] = field(default_factory=OrderedSet)
+    """Those that it has ever held. A host may reject a delta, for example one that follows a gap."""
     written: OrderedSet[Write] = field(default_factory=OrderedSet)
 
 
@@ -54,21 +67,19 @@ class WriteObserver:
         self._simulation = simulation
         self._writes = simulation.expected.writes
         self._agents = [_Agent() for _ in simulation.world.hosts]
-        self._unobserved: OrderedSet[str] = OrderedSet()
-        """The keys that an agent of an earlier release has written."""
 
     def started(self, host: Host, streams: Iterable[Delta]) -> None:
         """Begin again with what a host has on its disk."""
         self._agents[host.index] = _Agent(reached=OrderedSet(self._writes_in(streams)))
+        self._writes.at_host[host.index] = HostKnowledge()
 
     def applied(self, host: Host, event: Event) -> None:
         """Record what an event has brought to a host, and what the host has written."""
         agent, replica = self._agents[host.index], host.replica
-        if isinstance(event, Received) and isinstance(event.message, Deltas) and self._writes.by_key:
-            agent.reached.add_all(self._writes_in(event.message.deltas))
+        self._note_arrivals(host, event)
         intents = intents_of(event.command) if isinstance(event, CommandReceived) else ()
         if not isinstance(replica, Replica):
-            self._unobserved.add_all(key for intent in intents for key in intent.keys)
+            self._writes.outside_model.add_all(key for intent in intents for key in intent.keys)
             return
         if isinstance(event, CommandReceived):
             agent.requests += (_Request(event.request, intent) for intent in intents)
@@ -101,10 +112,35 @@ class WriteObserver:
                 for write in self._writes.behind(key, _records_in(stream.get(key) for stream in streams)):
                     write.disks.add(host.disk.lifetime)
 
-    def is_outside_model(self, key: str) -> bool:
-        """Return whether Kubernetes or an earlier release writes a key. Both replace other writes without a warning."""
-        is_kubernetes = self._simulation.api_server is not None and key.startswith(POLICY_PREFIX)
-        return is_kubernetes or key in self._unobserved
+    def _note_arrivals(self, host: Host, event: Event) -> None:
+        """Record the writes that a host has got from its disk, a neighbour or the API server."""
+        agent = self._agents[host.index]
+        if isinstance(event, Received) and isinstance(event.message, Deltas) and self._writes.by_key:
+            if arrived := list(self._writes_in(event.message.deltas)):
+                agent.reached.add_all(arrived)
+                self._update_possible(host, arrived)
+        elif isinstance(event, Started):
+            self._update_possible(host, agent.reached)
+        elif isinstance(event, PoliciesListed):
+            listed = {key_of(document): policy_value(document) for document in event.documents}
+            knowledge = self._writes.at_host[host.index]
+            knowledge.listed, knowledge.policies_changed_us = listed, self._simulation.world.now_us
+            self._writes.outside_model.add_all(listed)
+
+    def _update_possible(self, host: Host, arrived: Container[Write]) -> None:
+        """Record which values may be in force on a host, for the keys of the writes that have arrived there."""
+        agent, knowledge = self._agents[host.index], self._writes.at_host[host.index]
+        for key, history in self._writes.by_key.items():
+            if not isinstance(host.replica, Replica) or not any(write in arrived for write in history):
+                continue
+            agent.accepted.add_all(self._held(agent, host.replica, key))
+            accepted = [write for write in history if write in agent.accepted]
+            replaced = replaced_by(accepted)
+            values = [write.value for write in history if write in agent.reached and write not in replaced]
+            possible = values if accepted else [REMOVAL, *values]
+            if key.startswith(POLICY_PREFIX) and knowledge.possible.get(key, possible) != possible:
+                knowledge.policies_changed_us = self._simulation.world.now_us
+            knowledge.possible[key] = possible
 
     def _find_write(self, host: Host, replica: Replica, request: _Request) -> None:
         """Look for a fact that the host has just written for a request."""
@@ -124,6 +160,7 @@ class WriteObserver:
                 earlier.is_replaced |= earlier.write is None and key in earlier.intent.keys
             request.write, request.key = write, key
             self._note_predecessors(request)
+            self._update_possible(host, (write,))
             return
 
     def _note_predecessors(self, request: _Request) -> None:
@@ -142,7 +179,7 @@ class WriteObserver:
         """Return whether the host already had what was requested. Applying that again writes nothing."""
         for key, held in (request.held or {}).items():
             current = (write for write in held if write not in replaced_by(held))
-            if self.is_outside_model(key) or any(write.value == request.intent.content for write in current):
+            if key in self._writes.outside_model or any(write.value == request.intent.content for write in current):
                 return True
         return False
 

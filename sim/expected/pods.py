@@ -27,6 +27,10 @@ class ExpectedPods:
         """Record that a container has exited."""
         self._labels.pop((host, container), None)
 
+    def label_of(self, host: int, container: str) -> str:
+        """Return the acknowledged label of a container; empty if none is expected."""
+        return self._labels.get((host, container), "")
+
     def sure(self, host: int) -> dict[str, str]:
         """Return the acknowledged labels, by container."""
         return {container: label for (at, container), label in self._labels.items() if at == host and label}

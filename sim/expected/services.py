@@ -28,6 +28,11 @@ class Promised:
     """Whether the last change was a removal."""
     network: str = ""
     """Its named network; empty for `weave`."""
+    is_everywhere: bool = False
+    """Whether all hosts listen, instead of only `host`."""
+
+    def listens_on(self, host: int) -> bool:
+        return not self.is_gone and (self.is_everywhere or host == self.host)
 
 
 class ExpectedServices:
@@ -51,10 +56,12 @@ class ExpectedServices:
         expected = self._services.get(service)
         return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
-    def record_request(self, host: int, service: int, container: str, network: str = "") -> bool:
+    def record_request(
+        self, host: int, service: int, container: str, network: str = "", *, is_everywhere: bool | None = None
+    ) -> bool:
         """Record a request to create or update a service. Return False if that host may not change it now.
 
-        A service that is bound again keeps its network.
+        A service that is bound again keeps its network and its hosts.
         """
         expected = self._services.get(service)
         if expected is not None and expected.host != host and not (network or expected.network):
@@ -66,7 +73,8 @@ class ExpectedServices:
             return False
         if expected is not None and not expected.is_gone:
             network = network or expected.network
-        self._services[service] = Promised(host, container, network=network)
+            is_everywhere = expected.is_everywhere if is_everywhere is None else is_everywhere
+        self._services[service] = Promised(host, container, network=network, is_everywhere=bool(is_everywhere))
         return True
 
     def remove(self, host: int, service: int) -> bool:

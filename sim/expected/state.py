@@ -45,6 +45,11 @@ class User:
     """The named network of such a container, on which it has no lease; empty for the network `weave`."""
 
     @property
+    def is_running(self) -> bool:
+        """Whether it is a container whose start has been acknowledged."""
+        return bool(self.names or (self.is_attached and self.addresses))
+
+    @property
     def interface_owner(self) -> str:
         """The name under which the agent and the kernel know its interface."""
         return self.endpoint or self.name

@@ -7,6 +7,7 @@ knows nothing of the product's revisions, IDs or choice of a winner. A value is 
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
@@ -57,12 +58,34 @@ class Intent:
         return self.content == (" ".join(record.targets) if isinstance(record, ServiceRecord) else value_of(record))
 
 
+@dataclass(slots=True)
+class HostKnowledge:
+    """What has reached one run of a host's agent."""
+
+    possible: dict[str, list[str]] = field(default_factory=dict)
+    """By key, the values that may be in force there, oldest first. Concurrent writes leave several."""
+    listed: dict[str, str] | None = None
+    """By key, the policies that the API server has sent last; None if it has sent no list."""
+    policies_changed_us: int = -1
+    """When a policy that it knew was last replaced or removed."""
+
+
 class ExpectedWrites:
     """All writes of a run."""
 
     def __init__(self) -> None:
         self.by_key: dict[str, list[Write]] = {}
         """In the order in which they were made."""
+        self.at_host: defaultdict[int, HostKnowledge] = defaultdict(HostKnowledge)
+        self.outside_model: OrderedSet[str] = OrderedSet()
+        """The keys that Kubernetes or an earlier release has written. Both replace other writes without a warning."""
+
+    def has_latest(self, host: int, key: str) -> bool:
+        """Return whether the last write of a key must be in force on a host."""
+        writes = self.by_key.get(key)
+        if not writes or key in self.outside_model:
+            return False
+        return self.at_host[host].possible.get(key) == [writes[-1].value]
 
     def behind(self, key: str, records: Iterable[Record]) -> OrderedSet[Write]:
         """Return the writes of which these records are originals or copies."""
@@ -85,7 +108,7 @@ def intents_of(command: Command) -> Iterator[Intent]:
     match command:
         case PolicySet():
             for document in command.documents:
-                yield Intent((_key_of(document),), policy_value(document))
+                yield Intent((key_of(document),), policy_value(document))
         case PolicyRemove():
             for title in command.names:
                 namespace, slash, name = title.rpartition("/")
@@ -117,7 +140,8 @@ def policy_value(document: str) -> str:
     return json.dumps(content, sort_keys=True)
 
 
-def _key_of(document: str) -> str:
+def key_of(document: str) -> str:
+    """Return the key of a policy or namespace."""
     parsed = json.loads(document)
     kind, metadata = parsed["kind"], parsed["metadata"]
     if kind == "Namespace":

@@ -71,6 +71,20 @@ class SlowDisk(HostAction):
 
 
 @dataclass(frozen=True, slots=True)
+class StallDisk(HostAction):
+    """Writes neither complete nor fail, as on a hung network volume, until `Repair` or the end of all faults."""
+
+    phrases = ("a disk stalls", "disks stall {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        simulation.world.hosts[self.host].disk.is_stalled = True
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return "disk stalls"
+
+
+@dataclass(frozen=True, slots=True)
 class MountReadOnly(HostAction):
     """The disk is remounted read-only. Writes fail, and no agent can start."""
 

@@ -231,9 +231,8 @@ def has_faults(simulation: Simulation) -> bool:
 
 
 def _is_impaired(host: Host) -> bool:
-    has_disk_fault = host.disk.is_full or host.disk.is_read_only or host.disk.slow_us > 0
     has_kernel_fault = host.netlink.has_faults or bool(host.kernel.foreign)
-    return host.replica is None or host.is_paused or has_disk_fault or has_kernel_fault
+    return host.replica is None or host.is_paused or host.disk.is_failing or has_kernel_fault
 
 
 def _mix_of(simulation: Simulation, seed: str, profile: str) -> Mix:

@@ -24,9 +24,9 @@ from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import DOWN_MS, REPAIR_MS, GeneratorContext
 from sim.faults.machines import Kill, starting
 from sim.simulation import Simulation
-from sim.world.host import Host
+from sim.world.host import Damage, Host
 from sim.world.names import netns_of
-from sim.world.netlink import FAULTS
+from sim.world.netlink import FAULTS, triggers_notification
 
 PERCENT_MAX = 95
 NOWHERE = "192.168.255.255"
@@ -109,7 +109,7 @@ class DeleteKernelObject(HostAction):
             if isinstance(item, LibnetworkVeth) and user.endpoint == item.container:
                 # Docker moves an interface only once, so this container has left the network.
                 simulation.expected.release_all(host.index, user.name)
-        simulation.world.notify(host, item)
+        _report_damage(simulation, host, item)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -130,7 +130,7 @@ class UnplugVeth(HostAction):
         if not isinstance(item, ContainerVeth):
             return False
         host.kernel.unplug(item)
-        simulation.world.notify(host, item)
+        _report_damage(simulation, host, item)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -290,6 +290,13 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
         yield DeleteKernelObject(index, " ".join(item.key))
 
 
+def reported_deletions(context: GeneratorContext) -> Iterator[Action]:
+    """Delete a managed object whose loss the kernel reports."""
+    host = context.host()
+    if host is not None and (objects := list(filter(triggers_notification, _deletable(host)))):
+        yield DeleteKernelObject(HostIndex(host.index), " ".join(context.entropy.choice(objects).key))
+
+
 def sleeve_exits(context: GeneratorContext) -> Iterator[Action]:
     """Terminate a sleeve process."""
     host = context.host()
@@ -360,6 +367,12 @@ def end_faults(simulation: Simulation) -> None:
         host.netlink.end_faults()
         _clear(simulation, host)
         host.kernel.strangers.clear()
+
+
+def _report_damage(simulation: Simulation, host: Host, item: KernelObject) -> None:
+    is_reported = triggers_notification(item) and not host.netlink.is_mute
+    host.damage.append(Damage(item, simulation.world.now_us, is_reported))
+    simulation.world.notify(host, item)
 
 
 def _find(host: Host, key: str) -> KernelObject | None:

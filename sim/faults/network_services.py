@@ -39,7 +39,9 @@ class ServeOnNetwork(HostAction):
         host, name, services = simulation.world.hosts[self.host], name_of(self.service), simulation.expected.services
         if host.replica is None or not host.config.datapath:
             return False
-        if not services.record_request(host.index, self.service, self.target, self.network):
+        if not services.record_request(
+            host.index, self.service, self.target, self.network, is_everywhere=self.is_everywhere
+        ):
             return False
         simulation.has_named_networks = True
         kind, target = ("export", self.target) if self.target else ("import", EXTERNAL_SERVER)

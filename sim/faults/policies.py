@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from core.events import PolicyRemove, PolicySet, SetWorkload
+from core.effects import Answer, Ok
+from core.events import CommandReceived, PolicyRemove, PolicySet, SetWorkload
 from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
 from core.policy.registry import validated
 from core.policy.strict_reader import PolicyError
@@ -143,7 +144,21 @@ class LabelContainer(HostAction):
         # The labels of pods come from Kubernetes (`LabelPod`).
         if user is None or not user.is_attached or simulation.scenario.cluster:
             return False
-        return simulation.operate(host, SetWorkload(name, "default", name, name, (self.label,)))
+        if host.replica is None:
+            return False
+        pods, request = simulation.expected.pods, simulation.new_request(host, "", "operate")
+        was_running = user.is_running
+
+        def answered(answer: Answer | None) -> None:
+            # A later request may be for another label, and an attachment that fails takes its label with it.
+            is_final = was_running and host.last_request == request
+            if is_final and answer is not None and isinstance(answer.reply, Ok):
+                pods.answered(host.index, f"{name} {self.label}")
+
+        pods.record_request(host.index, name)
+        simulation.on_reply[host.index, request] = answered
+        simulation.world.apply(host, CommandReceived(request, SetWorkload(name, "default", name, name, (self.label,))))
+        return True
 
 
 def applied(context: GeneratorContext, host: Host) -> Iterator[Action]:

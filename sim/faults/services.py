@@ -36,7 +36,7 @@ class Export(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
         if host.replica is None or not simulation.expected.services.record_request(
-            host.index, self.service, self.container
+            host.index, self.service, self.container, is_everywhere=self.is_everywhere
         ):
             return False
         hosts = ("all",) if self.is_everywhere else ()

@@ -49,6 +49,7 @@ class Disk:
     def __init__(self, peer: str) -> None:
         self.is_full = False
         self.is_read_only = False
+        self.is_stalled = False
         self.slow_us = 0
         """The maximum added latency of a transaction."""
         self.has_forgotten = False
@@ -76,6 +77,11 @@ class Disk:
     def is_busy(self) -> bool:
         """Return whether a transaction is in progress."""
         return bool(self._in_progress)
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether writes fail or are delayed."""
+        return self.is_full or self.is_read_only or self.is_stalled or self.slow_us > 0
 
     @property
     def is_urgent(self) -> bool:
@@ -159,6 +165,7 @@ class Disk:
 
     def repair(self) -> None:
         """Make the disk writable and fast again."""
+        self.is_stalled = False
         self.is_full = self.is_read_only = False
         self.slow_us = 0
 

@@ -16,7 +16,7 @@ from core.dns.answer_types import NameAnswers
 from core.effects import Answer, Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
-from core.kernel.objects import Op, OpResult
+from core.kernel.objects import KernelObject, Op, OpResult
 from core.mesh.connections.passwords import Keys
 from core.ordered_set import OrderedSet
 from core.protocol.credentials import Credentials
@@ -93,6 +93,16 @@ class CrashPlan:
     """Whether the machine also loses power."""
 
 
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """Another program has deleted or changed a managed kernel object."""
+
+    item: KernelObject
+    at_us: int
+    is_reported: bool
+    """Whether the kernel has sent a notification."""
+
+
 @dataclass(slots=True)
 class Host:
     """A simulated machine."""
@@ -120,6 +130,10 @@ class Host:
     """Incremented at each start and crash, which invalidates the events scheduled for the previous process."""
     started_us: int = 0
     """When its agent last started."""
+    exited_us: int | None = None
+    """When an agent last exited while the machine kept running."""
+    damage: list[Damage] = field(default_factory=list)
+    """Oldest first. Each step adds at most one."""
     crash_plan: CrashPlan | None = None
     is_powered_off: bool = False
     links: dict[LinkId, tuple[Connection, End]] = field(default_factory=dict)

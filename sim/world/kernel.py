@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from core.kernel.ifnames_and_macs import host_ifname
-from core.kernel.nat_objects import BridgeAddress
+from core.kernel.nat_objects import BridgeAddress, Listener, Services
 from core.kernel.objects import (
     SLEEVE,
     Bridge,
@@ -109,6 +109,11 @@ class FakeKernel:
     def exposed(self) -> tuple[BridgeAddress, ...]:
         """Return the exposed addresses of the host."""
         return tuple(item for item in self._objects.values() if isinstance(item, BridgeAddress))
+
+    def listeners(self) -> tuple[Listener, ...]:
+        """Return the ports of services."""
+        table = self._objects.get(Services(()).key)
+        return table.listeners if isinstance(table, Services) else ()
 
     def using(self, ip: str) -> tuple[ContainerAddress | BridgeAddress, ...]:
         """Return the addresses of containers and of the host that match an IP address, with any prefix length."""

@@ -107,6 +107,11 @@ class Connection:
         """Whether its NAT has restarted, or was found to have expired the mapping."""
         return self.is_forgotten or (self.nat is not None and self.nat.restarted_us >= self.made_us)
 
+    @property
+    def is_flowing(self) -> bool:
+        """Whether both ends are open, and nothing that they have sent is stuck."""
+        return not self.has_lost_mapping and all(end.is_open and not (end.held or end.is_deaf) for end in self.ends)
+
     def beyond(self, end: End) -> End:
         """Return the other end. Both ends are on one host if it has dialled itself."""
         return self.ends[1] if end is self.ends[0] else self.ends[0]
@@ -208,6 +213,16 @@ class Network:
         """Return whether messages of any size arrive uncorrupted, and no NAT expires a connection that is in use."""
         link, nat = self._links.get((source, target)), self.nat(source, target)
         return (link is None or not (link.path.size_max or link.path.corrupt_percent)) and not (nat and nat.expiry_us)
+
+    def is_healthy(self, one: int, other: int) -> bool:
+        """Return whether the path between two hosts is up in both directions, without loss or any added delay."""
+        for ends in ((one, other), (other, one)):
+            link = self._links.get(ends)
+            if link is not None and (link.path != link.origin or link.clogged_until_us > self._clock()):
+                return False
+            if not self.passes(*ends) or self._loss_percent:
+                return False
+        return True
 
     @property
     def has_faults(self) -> bool:

@@ -116,10 +116,10 @@ class Traffic:
         """Send a frame that does not count as traffic, so that a large network opens no direct path for it."""
         return self._forward(host, plug.ifindex, Frame(plug.mac, target, None, packet))
 
-    def trace(self, host: Host, plug: Plug, target: str) -> PacketTrace:
+    def trace(self, host: Host, plug: Plug, target: str, packet: Packet | None = None) -> PacketTrace:
         """Return where a frame would go. No kernel learns from it, so this does not change the run."""
         tables = [other.kernel.tables() for other in self._hosts]
-        frame = Frame(plug.mac, target, None, None)
+        frame = Frame(plug.mac, target, None, packet)
         return send(tables, host.index, plug.ifindex, frame, self._wires, self._tunnels.sleeve)
 
     def _forward(self, host: Host, ifindex: int, frame: Frame, entropy: random.Random | None = None) -> PacketTrace:

@@ -95,6 +95,8 @@ SYNC_US = (1_000, 15_000)
 """The duration of an fsync, from a fast to a slow disk."""
 WRITE_US = (20, 200)
 """The duration of an unsynced transaction."""
+STALLED_US = 500_000
+"""Interval at which a write checks whether its disk is still stalled."""
 SERVER_US = 30_000
 """Delay from an agent's start until its DNS server is running."""
 GROUP_COMMIT_US = 200_000
@@ -194,6 +196,8 @@ class World:
         self.trace.add(self.now_us, host.name, "loses power" if power else "is killed")
         if host.replica is not None:
             _add(self._past_marks, host.replica.marks)
+        if not power:
+            host.exited_us = self.now_us
         host.replica = None
         host.life += 1
         host.crash_plan = None
@@ -428,6 +432,9 @@ class World:
 
         def finish() -> None:
             if host.life != life:
+                return
+            if host.disk.is_stalled:
+                self.schedule(STALLED_US, finish)
                 return
             results = host.disk.finish()
             self._write_soon(host)

@@ -1,9 +1,9 @@
-"""Tests that I30 demands nothing that the manual does not promise."""
+"""Tests that I30 and I40 demand nothing that the manual does not promise."""
 
 from __future__ import annotations
 
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import Attach, Cut, Invite, Join, Pause
+from sim.actions import Attach, Cut, CutPower, Invite, Join, Kill, Pause, Start
 
 NAMES = ("relay", "ann", "bob", "cid")
 HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
@@ -26,3 +26,13 @@ def test_link_may_fail_while_a_relay_is_paused() -> None:
         Step(40_000, Cut("bob", "ann")),
     )
     assert not play(Scenario("1", HOSTS, "10.32.0.0/16", "seed", 70_000, steps)).violation
+
+
+def test_restarted_agent_may_hold_its_link_to_a_dead_host_for_a_minute() -> None:
+    steps = (
+        Step(2_000, Attach("ann", "web")),
+        Step(5_000, CutPower("ann")),
+        Step(6_000, Kill("relay")),
+        Step(6_000, Start("relay")),
+    )
+    assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/16", "seed", 100_000, steps)).violation

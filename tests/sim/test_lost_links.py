@@ -6,14 +6,14 @@ import pytest
 
 from core.health.problems import Problem
 from core.replica import Replica
-from sim.actions import Attach, Cut, CutPower, FillDisk, FreeDiskSpace, Heal, MountReadOnly, Reset, Split
+from sim.actions import Attach, Cut, CutPower, FillDisk, FreeDiskSpace, Heal, MountReadOnly, Reset, Split, StallDisk
 from sim.checks.expectations import lines_of
 from sim.scenario import HostSpec
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
 SERVER_AND_HOMES = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True), HostSpec("c", (A,), behind_nat=True))
 DEADLINE_MS = 60_000
-YEAR_US = 365 * 86_400 * 1_000_000
+DISK_FAULTS = {"full": FillDisk(A), "read-only": MountReadOnly(A), "stalled": StallDisk(A)}
 
 
 def with_failed_disk(fault: str = "full", hosts: tuple[HostSpec, ...] = THREE) -> SimulatedNetwork:
@@ -21,10 +21,7 @@ def with_failed_disk(fault: str = "full", hosts: tuple[HostSpec, ...] = THREE) -
     network = SimulatedNetwork(hosts, kernels=True)
     network.perform(Attach(C, "web"))
     network.wait(15_000)
-    if fault == "stalled":
-        network.world.hosts[A].disk.slow_us = YEAR_US
-    else:
-        network.perform(FillDisk(A) if fault == "full" else MountReadOnly(A))
+    network.perform(DISK_FAULTS[fault])
     assert b_resolves_web(network)
     return network
 

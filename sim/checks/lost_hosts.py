@@ -1,0 +1,121 @@
+"""Checks the simulator's invariant I40: a host without any path leaves the DNS records and services of the others.
+
+The world decides which hosts are lost: those outside a host's side of the network, which consists of all that it could
+reach in any way. A host's facts serve only to tell whose record or endpoint an address is. The exemptions are:
+
+- The last-known names of placed services stay. `projects` checks them.
+- A service without a healthy endpoint on this side may try the others.
+- Links are held for a minute after an agent exits, because its kernel may still forward. An agent that restarts
+  holds the links of its last run for as long, because it cannot probe them before it has reconnected.
+- Any host on this side may have had a link to the lost host, and must be able to report its end. So the rules wait
+  while one of them is paused or has no working path. One whose disk fails reports only to its neighbours.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from core.facts.types import EndpointRecord
+from core.ordered_set import OrderedSet
+from core.replica import Replica
+from core.types import Address, PeerName, address_text
+from sim.checks.deadlines import Conditions, Rule
+from sim.checks.dns import published_records, served_records
+from sim.checks.service_availability import ports
+from sim.checks.working_paths import are_connected
+from sim.expected.groups import group_of
+from sim.world.host import Host
+
+HELD_US = 60_000_000
+"""How long neighbours keep the link to an agent that has exited (`docs/explanation/transports.md`)."""
+
+
+def lost_hosts_are_dropped(conditions: Conditions) -> Iterator[str]:
+    """Clients must not be sent to containers that they cannot reach."""
+    for host, side in _sides(conditions):
+        if not _is_starting(host) and not _without_working_path(conditions, host, side):
+            yield from _remains(conditions, host, side)
+
+
+def starting_agents_stop_waiting(conditions: Conditions) -> Iterator[str]:
+    """Until its first data path is up, an agent serves the names of the peers that it has met, but not forever.
+
+    Only the agent knows whether it has had such a path. That merely selects which deadline applies.
+    """
+    for host, side in _sides(conditions):
+        if _is_starting(host) and not _without_working_path(conditions, host, side):
+            yield from _remains(conditions, host, side)
+
+
+def failing_disks_keep_no_host_alive(conditions: Conditions) -> Iterator[str]:
+    """A neighbour that cannot save the end of its link to a lost host reports it in its heartbeats instead."""
+    for host, side in _sides(conditions):
+        impaired = _without_working_path(conditions, host, side)
+        if impaired and all(_is_neighbour_with_failing_disk(conditions, host, other) for other in impaired):
+            yield from _remains(conditions, host, side)
+
+
+RULES = (
+    # The slowest failure takes 11 s to detect, the news may cross slow lines, and names are then held down for 5 s.
+    Rule("I40", lost_hosts_are_dropped, deadline_s=25),
+    # The first path may take a minute on a busy machine, and the hold-down follows.
+    Rule("I40", starting_agents_stop_waiting, deadline_s=70),
+    # This is the limit in `docs/explanation/overview.md`.
+    Rule("I40", failing_disks_keep_no_host_alive, deadline_s=60),
+)
+
+
+def _sides(conditions: Conditions) -> Iterator[tuple[Host, list[Host]]]:
+    """Yield each healthy host that has lost another, with its side of the network."""
+    world = conditions.simulation.world
+    if not conditions.simulation.scenario.kernels:
+        return
+    alive = [host.index for host in world.hosts if host.replica is not None or _is_held(host, world.now_us)]
+    passes = world.network.passes
+    pairs = [(one, other) for one, other in combinations(alive, 2) if passes(one, other) and passes(other, one)]
+    for host in conditions.simulation.up():
+        side = [world.hosts[index] for index in group_of(host.index, pairs)]
+        has_restarted = any(other.life > 1 and world.now_us - other.started_us < HELD_US for other in side)
+        if len(side) < len(world.hosts) and conditions.is_healthy(host) and not has_restarted:
+            yield host, side
+
+
+def _is_starting(host: Host) -> bool:
+    return isinstance(host.replica, Replica) and host.replica.zone.is_starting
+
+
+def _is_held(host: Host, now_us: int) -> bool:
+    return host.exited_us is not None and now_us - host.exited_us < HELD_US
+
+
+def _without_working_path(conditions: Conditions, host: Host, side: list[Host]) -> list[Host]:
+    return [other for other in side if other is not host and not conditions.paths.is_settled(host, other)]
+
+
+def _is_neighbour_with_failing_disk(conditions: Conditions, host: Host, other: Host) -> bool:
+    network = conditions.simulation.world.network
+    is_heard = conditions.can_act(other) and are_connected(host, other) and network.is_healthy(host.index, other.index)
+    return is_heard and other.disk.is_failing and conditions.paths.has_intact_kernel(other)
+
+
+def _remains(conditions: Conditions, host: Host, side: list[Host]) -> Iterator[str]:
+    """Describe what a host still serves of the hosts outside its side."""
+    replica = host.replica
+    assert isinstance(replica, Replica), "the host is healthy"
+    near = tuple(other.config.peer for other in side)
+    served = OrderedSet(served_records(host))
+    for lost in (other for other in conditions.simulation.world.hosts if other.config.peer not in near):
+        where = f"on {lost.name}, to which it has no path"
+        records = (record for record in published_records(replica, (lost.config.peer,)) if record in served)
+        if stale := next((record for record in records if record not in published_records(replica, near)), None):
+            yield f"{host.name} still resolves {stale[0]} to {stale[1]} {where}"
+        addresses = sorted(_endpoints(replica, (lost.config.peer,)) - _endpoints(replica, near))
+        for port in ports(conditions) if addresses else ():
+            if port.host is host and port.healthy:
+                yield from (f"{port.title} still forwards to {it} {where}" for it in addresses if it in port.targets)
+
+
+def _endpoints(replica: Replica, peers: tuple[PeerName, ...]) -> set[str]:
+    records = (record for peer in peers for _, record in replica.facts.of(peer, EndpointRecord))
+    return {address_text(Address(record.address)) for record in records}

@@ -1,0 +1,79 @@
+"""Tests that each rule with a deadline (I39 to I42) passes the product, and fails if its promise is broken."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+from unittest.mock import patch
+
+import pytest
+
+from core.dns.zone import Zone
+from core.kernel.reconciler import Reconciler
+from core.mesh.gossip.gossip import Gossip
+from core.services.local_endpoints import LocalEndpoints
+from core.services.services import Services
+from sim.actions import (
+    Action,
+    Attach,
+    DeleteKernelObject,
+    DropNetlinkEvents,
+    Export,
+    RemoveService,
+    SetEndpointHealth,
+    Split,
+    StallDisk,
+)
+from sim.expected.state import Violation
+from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
+
+LINK_DOWN = DeleteKernelObject(A, "up web ethwe")
+
+
+def disabled(component: type, method: str) -> AbstractContextManager[object]:
+    return patch.object(component, method, return_value=None)
+
+
+def network_with_service() -> SimulatedNetwork:
+    network = SimulatedNetwork(THREE)
+    network.perform(Attach(A, "web"), Attach(B, "app"), Attach(C, "db"), Export(A, 1))
+    network.wait(5_000)
+    return network
+
+
+@pytest.mark.parametrize(
+    ("actions", "broken", "within_s", "violation"),
+    [
+        ([Split((A,)), Attach(A, "new")], (Services, "_update_listeners"), 20, "I39: .* not forward to .* on a,"),
+        ([Attach(B, "new")], (Services, "_update_listeners"), 80, "I39: .* not forward to .* on b,"),
+        ([SetEndpointHealth(B, "app")], (LocalEndpoints, "checked"), 80, "I39: .* does not respond"),
+        ([RemoveService(A, 1)], (Services, "_update_listeners"), 20, "I39: .* still listens"),
+        ([Split((C,))], (Services, "_update_listeners"), 65, "I40: after 25 s, .* still forwards to .* on c,"),
+        ([StallDisk(B), Split((C,))], (Services, "_update_listeners"), 75, "I40: after 60 s, .* still forwards"),
+        ([Attach(B, "new")], (Gossip, "_send_missing"), 7, "I41: .* has not received fact"),
+        ([LINK_DOWN], (Reconciler, "timer"), 5, "I42: .* has not repaired up web ethwe"),
+    ],
+)
+def test_broken_promise_is_found_while_the_fault_lasts(
+    actions: list[Action], broken: tuple[type, str], within_s: int, violation: str
+) -> None:
+    control, network = network_with_service(), network_with_service()
+    assert all(control.perform(*actions))
+    control.wait(within_s * 1_000)
+    with disabled(*broken):
+        network.perform(*actions)
+        with pytest.raises(Violation, match=violation):
+            network.wait(within_s * 1_000)
+
+
+def test_names_of_a_lost_host_must_go_even_if_the_agent_believes_that_it_is_reachable() -> None:
+    network = network_with_service()
+    network.perform(Split((C,)))
+    with disabled(Zone, "facts_changed"), pytest.raises(Violation, match=r"I40: .* still resolves"):
+        network.wait(35_000)
+
+
+def test_damage_without_a_notification_may_wait_for_the_periodic_dump() -> None:
+    network = network_with_service()
+    network.perform(DropNetlinkEvents(A), LINK_DOWN)
+    network.wait(20_000)
+    assert not network.world.traffic.plugs(network.world.hosts[A])
