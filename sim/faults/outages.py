@@ -2,7 +2,8 @@
 
 Random faults rarely last long enough for hosts to notice that they are in a minority, or for the invariants I30 and I31
 to apply. So all generators stop here, each host gets a container, and one host is cut off. Once the others have given
-up on it, containers start on both sides, and a host asks for an address that a reachable peer owns.
+up on it, containers start on both sides, and a host asks for an address that a reachable peer owns. Some runs add
+the situations of `sim.faults.complications`.
 """
 
 from __future__ import annotations
@@ -13,15 +14,12 @@ from functools import partial
 from itertools import combinations, permutations
 
 from core.kernel.objects import FASTDP
-from core.replica import Replica
-from core.types import Address, Subnet
 from sim.action import Action, ActionCategory, HostIndex
-from sim.faults import containers, docker_plugin, kernels, links
+from sim.faults import complications, containers, docker_plugin, kernels, links, subnets
 from sim.faults.firewalls import Block
 from sim.faults.generator import GeneratorContext
 from sim.faults.links import Cut, Delay, Heal, Reset, Split
 from sim.faults.machines import Start
-from sim.faults.subnets import AllocateInSubnet
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -35,8 +33,6 @@ SLOW_US = (600_000, 1_000_000)
 REPAIR_PROBABILITY = 0.85
 """Probability that the earlier faults end first. I30 exempts most hosts that still have one."""
 RESTARTS_MAX = 3
-SUBNET_BITS = 4
-"""The size of the subnet in which a host needs a peer's address."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +57,7 @@ def outage(context: GeneratorContext) -> Iterator[Action]:
     """Repair everything or only the paths, start the hosts that must converge, and schedule the partition."""
     simulation = context.simulation
     context.later(CUT_MS, partial(_partition, context))
+    complications.schedule(context)
     yield Repair() if context.entropy.random() < REPAIR_PROBABILITY else Heal()
     yield from map(Start, simulation.scenario.members())
     for host in simulation.up():
@@ -101,9 +98,7 @@ def _requests(context: GeneratorContext, victim: Host) -> Iterator[Action]:
         yield from containers.attached(context, host)
         yield from _restart_in_reverse(context, host)
     if len(others) > 1:
-        host, owner = context.entropy.sample(others, 2)
-        if (subnet := _subnet_of(owner)) is not None:
-            yield AllocateInSubnet(HostIndex(host.index), f"nested{context.next('nested')}", str(subnet))
+        yield from subnets.allocation_from(context, *context.entropy.sample(others, 2))
 
 
 def _restart_in_reverse(context: GeneratorContext, host: Host) -> Iterator[Action]:
@@ -111,17 +106,3 @@ def _restart_in_reverse(context: GeneratorContext, host: Host) -> Iterator[Actio
     index, idents = HostIndex(host.index), list(docker_plugin.running(context.simulation, host))[:RESTARTS_MAX]
     yield from (docker_plugin.StopPluginContainer(index, ident, is_kept=True) for ident in idents)
     yield from (docker_plugin.RestartPluginContainer(index, ident) for ident in reversed(idents))
-
-
-def _subnet_of(owner: Host) -> Subnet | None:
-    """Return a small subnet in the middle of the largest range that a host owns."""
-    ring = owner.replica.allocator.ring if isinstance(owner.replica, Replica) else None
-    runs = [] if ring is None else [run for run in ring.view().runs if run.owner == owner.config.peer]
-    if ring is None or not runs:
-        return None
-    run = max(runs, key=lambda run: run.hi - run.lo)
-    middle = Address((run.lo + run.hi) // 2 >> SUBNET_BITS << SUBNET_BITS)
-    part = next((part for part in ring.universe.parts if middle in part), None)
-    if part is None or part.size <= 1 << SUBNET_BITS:
-        return None
-    return Subnet(middle, part.prefix + part.size.bit_length() - 1 - SUBNET_BITS)

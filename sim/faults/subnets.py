@@ -6,14 +6,18 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.events import Allocate
+from core.replica import Replica
 from core.types import Address, Subnet
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.containers import has_room
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
+from sim.world.host import Host
 
 RANGE_SIZE_MIN = 1024
 """In a smaller range, containers could fill a subnet, and a request in it would wait forever."""
+SUBNET_BITS = 4
+"""The size of the subnet in which a host needs a peer's address."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,3 +51,23 @@ def allocations(context: GeneratorContext) -> Iterator[Action]:
         subnets = (Subnet(part.lo, part.prefix + 1), Subnet(Address(part.hi - part.size // 4), part.prefix + 2))
         ident = f"nested{context.next('nested')}"
         yield AllocateInSubnet(HostIndex(host.index), ident, str(context.entropy.choice(subnets)))
+
+
+def allocation_from(context: GeneratorContext, host: Host, owner: Host) -> Iterator[Action]:
+    """Request an address that only one other host can grant."""
+    if (subnet := _subnet_of(owner)) is not None:
+        yield AllocateInSubnet(HostIndex(host.index), f"nested{context.next('nested')}", str(subnet))
+
+
+def _subnet_of(owner: Host) -> Subnet | None:
+    """Return a small subnet in the middle of the largest range that a host owns."""
+    ring = owner.replica.allocator.ring if isinstance(owner.replica, Replica) else None
+    runs = [] if ring is None else [run for run in ring.view().runs if run.owner == owner.config.peer]
+    if ring is None or not runs:
+        return None
+    run = max(runs, key=lambda run: run.hi - run.lo)
+    middle = Address((run.lo + run.hi) // 2 >> SUBNET_BITS << SUBNET_BITS)
+    part = next((part for part in ring.universe.parts if middle in part), None)
+    if part is None or part.size <= 1 << SUBNET_BITS:
+        return None
+    return Subnet(middle, part.prefix + part.size.bit_length() - 1 - SUBNET_BITS)
