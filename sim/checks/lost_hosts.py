@@ -5,8 +5,8 @@ reach in any way. A host's facts serve only to tell whose record or endpoint an 
 
 - The last-known names of placed services stay. `projects` checks them.
 - A service without a healthy endpoint on this side may try the others.
-- Links are held for a minute after an agent exits, because its kernel may still forward. An agent that restarts
-  holds the links of its last run for as long, because it cannot probe them before it has reconnected.
+- A link is held for a minute after its connection closes, because the neighbour may only be restarting its agent. An
+  agent that restarts holds the links of its last run for as long, because it cannot probe them before it reconnects.
 - Any host on this side may have had a link to the lost host, and must be able to report its end. So the rules wait
   while one of them is paused or has no working path. One whose disk fails reports only to its neighbours.
 """
@@ -20,15 +20,13 @@ from core.facts.types import EndpointRecord
 from core.ordered_set import OrderedSet
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
+from sim.checks.closed_connections import HELD_US
 from sim.checks.deadlines import Conditions, Rule
 from sim.checks.dns import published_records, served_records
 from sim.checks.service_availability import ports
 from sim.checks.working_paths import are_connected
 from sim.expected.groups import group_of
 from sim.world.host import Host
-
-HELD_US = 60_000_000
-"""How long neighbours keep the link to an agent that has exited (`docs/explanation/transports.md`)."""
 
 
 def lost_hosts_are_dropped(conditions: Conditions) -> Iterator[str]:
@@ -75,10 +73,17 @@ def _sides(conditions: Conditions) -> Iterator[tuple[Host, list[Host]]]:
     passes = world.network.passes
     pairs = [(one, other) for one, other in combinations(alive, 2) if passes(one, other) and passes(other, one)]
     for host in conditions.simulation.up():
-        side = [world.hosts[index] for index in group_of(host.index, pairs)]
-        has_restarted = any(other.life > 1 and world.now_us - other.started_us < HELD_US for other in side)
-        if len(side) < len(world.hosts) and conditions.is_healthy(host) and not has_restarted:
+        indices = group_of(host.index, pairs)
+        if len(indices) == len(world.hosts) or not conditions.is_healthy(host):
+            continue
+        side = [world.hosts[index] for index in indices]
+        if not any(_may_hold_link_beyond(conditions, member, indices) for member in side):
             yield host, side
+
+
+def _may_hold_link_beyond(conditions: Conditions, host: Host, side: list[int]) -> bool:
+    has_restarted = host.life > 1 and conditions.simulation.world.now_us - host.started_us < HELD_US
+    return has_restarted or any(neighbour not in side for neighbour in conditions.paths.closed.held_by(host))
 
 
 def _is_starting(host: Host) -> bool:
@@ -86,6 +91,7 @@ def _is_starting(host: Host) -> bool:
 
 
 def _is_held(host: Host, now_us: int) -> bool:
+    """Return whether an agent has exited so recently that its kernel still counts as a path."""
     return host.exited_us is not None and now_us - host.exited_us < HELD_US
 
 

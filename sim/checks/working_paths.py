@@ -15,6 +15,7 @@ from typing import NamedTuple
 from core.mesh.connections.dial_attempts import RECONNECT_PEERS_MAX
 from core.ordered_set import OrderedSet
 from sim import actions
+from sim.checks.closed_connections import ClosedConnections
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.tunnels import TRANSPORTS
@@ -116,6 +117,7 @@ class WorkingPaths:
         """When each host's kernel last rejected changes, or needed a resync while its agent was paused."""
         self.since_us: dict[Pair, int] = {}
         """For each ordered pair of connected hosts, since when the same links have connected them."""
+        self.closed = ClosedConnections(self._world)
         self.changed_us = 0
         """When a link last began or ceased to work."""
         self.frozen_us = -SETTLED_US
@@ -131,7 +133,10 @@ class WorkingPaths:
         working = [host for host in running if self.is_working(host)]
         if len(working) < len(running):
             self.frozen_us = now_us
-        links = dict(self._working_links(working)) if len(running) <= HOSTS_MAX else {}
+        links = {}
+        if len(running) <= HOSTS_MAX:
+            links = dict(self._working_links(working))
+            self.closed.look()
         if links != self._links:
             self._links, self.changed_us, self.since_us = links, now_us, _paths(links)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import Attach, Cut, CutPower, Invite, Join, Kill, Pause, Start
+from sim.actions import Attach, Cut, CutPower, Invite, Join, Kill, Pause, Reset, Start
 
 NAMES = ("relay", "ann", "bob", "cid")
 HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
@@ -36,3 +36,8 @@ def test_restarted_agent_may_hold_its_link_to_a_dead_host_for_a_minute() -> None
         Step(6_000, Start("relay")),
     )
     assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/16", "seed", 100_000, steps)).violation
+
+
+def test_link_may_be_held_if_its_connection_is_reset_as_its_path_fails() -> None:
+    steps = (Step(2_000, Attach("ann", "web")), Step(9_000, Reset("relay", "ann")), Step(9_000, Cut("relay", "ann")))
+    assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/16", "seed", 110_000, steps)).violation

@@ -1,0 +1,43 @@
+"""Tracks the connections that have closed while their paths seemed to work, for invariant I40.
+
+An agent cannot tell that from a restart of its neighbour, so it holds the link for a minute. A connection that closes
+long after its path has failed is no reason for that.
+"""
+
+from __future__ import annotations
+
+from sim.world.host import Host
+from sim.world.world import World
+
+HELD_US = 60_000_000
+"""How long an agent holds a link without a connection (`docs/explanation/transports.md`)."""
+DETECTED_US = 15_000_000
+"""By this time, the probes of every transport have detected that a path has failed."""
+
+
+class ClosedConnections:
+    """Samples the connections of all hosts."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._worked_us: dict[tuple[int, int], int] = {}
+        """For each host and connected neighbour, when their path last worked."""
+        self._closed_us: dict[tuple[int, int], int] = {}
+
+    def look(self) -> None:
+        """Record which connections have closed. Call this about once a second."""
+        world, before = self._world, self._worked_us
+        self._worked_us = {}
+        for host in world.hosts:
+            for connection, end in host.links.values():
+                pair = host.index, connection.beyond(end).host
+                has_failed = world.network.is_cut(*pair) or world.is_powered_off(pair[1])
+                self._worked_us[pair] = before.get(pair, world.now_us) if has_failed else world.now_us
+        for pair, worked_us in before.items():
+            if pair not in self._worked_us and world.now_us - worked_us <= DETECTED_US:
+                self._closed_us[pair] = world.now_us
+
+    def held_by(self, host: Host) -> list[int]:
+        """Return the neighbours whose links a host may still hold."""
+        recent = (pair for pair, closed_us in self._closed_us.items() if self._world.now_us - closed_us < HELD_US)
+        return [neighbour for holder, neighbour in recent if holder == host.index]
