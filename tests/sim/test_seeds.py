@@ -20,8 +20,8 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
-SWARM_SEEDS = (*range(12), 23, 137)
-"""The last two seeds renumber a host and replace one."""
+SWARM_SEEDS = (*range(12), 23, 28, 137)
+"""The last three seeds renumber a host, stall a disk and replace a host."""
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 

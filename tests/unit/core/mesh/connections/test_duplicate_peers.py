@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from core.effects import Hangup
+from core.attach.attachments import TIMER
+from core.effects import Answer, Hangup
 from core.mesh.connections.duplicate_peers import DISPUTE_MS, RESERVED_MS
 from core.protocol.messages import Digest, Heartbeat, NameTaken
 from tests.support.problems import problem_lines
+from tests.unit.core.attach.attaching_host import Host
 from tests.unit.core.mesh.connections.peers import link_fact
 from tests.unit.core.playbook import HIGH, LOW, Playbook, hello, of, sent
 
@@ -82,3 +84,13 @@ def test_host_rejected_by_all_neighbours_is_out_of_sync_and_raises_an_alarm() ->
     host.session(4, HIGH)
     host.hears(4, Digest(0))
     assert problem_lines(host.replica.mesh) == ()
+
+
+def test_waiting_detach_is_refused_with_the_reason_while_the_host_is_rejected() -> None:
+    host = Host()
+    host.attach("10.2.1.1/24")
+    host.process(host.book.session(1, HIGH))
+    host.process(host.book.hears(1, NameTaken("another host")))
+    host.detach("10.2.1.1/24")
+    (answer,) = of(host.book.fire_timer(TIMER), Answer)
+    assert answer.reply.why == "it will be detached when this is resolved: another host"
