@@ -14,7 +14,7 @@ from tests.mutants.mutant import LISTS, ROOT, Edit, Mutant, Outdated, changed, m
 @pytest.mark.parametrize("mutant", mutants(), ids=lambda mutant: mutant.name)
 def test_mutant_still_applies_to_the_source_and_yields_valid_python(mutant: Mutant) -> None:
     for path, text in changed(mutant):
-        assert path.startswith(("core/", "crdt/", "adapters/"))
+        assert path.startswith(("core/", "crdt/", "datapath/", "adapters/"))
         ast.parse(text, path)
 
 
