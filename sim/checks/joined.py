@@ -118,7 +118,7 @@ class JoinedChecks:
         port = self._simulation.expected.services.port_of(number)
         listeners = (listener for listener in host.kernel.listeners() if listener.port == port)
         actual = [(listener.address, target) for listener in listeners for target, _ in listener.targets]
-        expected = sorted(self._forwarding(host, promised)) if promised.listens_on(host.index) else []
+        expected = sorted(self._forwarding(host, promised)) if promised.listens_on(host.config.peer) else []
         if sorted(actual) != expected:
             yield f"I13: service s{number} of {promised.network} on {host.name} forwards {actual}, not {expected}"
 

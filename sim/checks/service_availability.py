@@ -72,7 +72,7 @@ def unwanted_ports_are_closed(conditions: Conditions) -> Iterator[str]:
     services = conditions.simulation.expected.services
     for number, promised, informed in _services(conditions):
         for host in informed:
-            if not promised.listens_on(host.index) and installed_targets(host, services.port_of(number)):
+            if not promised.listens_on(host.config.peer) and installed_targets(host, services.port_of(number)):
                 yield f"{host.name} still listens for service {name_of(number)}"
 
 
@@ -96,7 +96,7 @@ def ports(conditions: Conditions) -> Iterator[Port]:
             for endpoint in _endpoints_on(simulation, host, promised)
             if _can_address(conditions, host, endpoint, promised)
         ]
-        for host in (host for host in informed if promised.listens_on(host.index)):
+        for host in (host for host in informed if promised.listens_on(host.config.peer)):
             reachable = [
                 endpoint
                 for endpoint in endpoints

@@ -44,7 +44,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                     yield f"service {name} was removed, but {host.name} still has it"
             elif status is None:
                 yield f"{host.name} does not know service {name}"
-            elif not promised.listens_on(host.index):
+            elif not promised.listens_on(host.config.peer):
                 if targets:
                     yield f"service {name} on {host.name} forwards to {sorted(targets)}, not []"
             # Without any endpoints, those on hosts that stay down may still be tried.

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from core.ordered_set import OrderedSet
 
+ALL_HOSTS = "all"
 PORT = 10_000
 """The port of service 0."""
 
@@ -28,11 +29,11 @@ class Promised:
     """Whether the last change was a removal."""
     network: str = ""
     """Its named network; empty for `weave`."""
-    is_everywhere: bool = False
-    """Whether all hosts listen, instead of only `host`."""
+    listener: str = ALL_HOSTS
+    """The peer name of the host that listens. A reinstall under another name does not take the service over."""
 
-    def listens_on(self, host: int) -> bool:
-        return not self.is_gone and (self.is_everywhere or host == self.host)
+    def listens_on(self, peer: str) -> bool:
+        return not self.is_gone and self.listener in (ALL_HOSTS, peer)
 
 
 class ExpectedServices:
@@ -56,9 +57,7 @@ class ExpectedServices:
         expected = self._services.get(service)
         return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
-    def record_request(
-        self, host: int, service: int, container: str, network: str = "", *, is_everywhere: bool | None = None
-    ) -> bool:
+    def record_request(self, host: int, service: int, container: str, network: str = "", *, listener: str = "") -> bool:
         """Record a request to create or update a service. Return False if that host may not change it now.
 
         A service that is bound again keeps its network and its hosts.
@@ -73,8 +72,8 @@ class ExpectedServices:
             return False
         if expected is not None and not expected.is_gone:
             network = network or expected.network
-            is_everywhere = expected.is_everywhere if is_everywhere is None else is_everywhere
-        self._services[service] = Promised(host, container, network=network, is_everywhere=bool(is_everywhere))
+            listener = listener or expected.listener
+        self._services[service] = Promised(host, container, network=network, listener=listener or ALL_HOSTS)
         return True
 
     def remove(self, host: int, service: int) -> bool:

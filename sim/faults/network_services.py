@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from core.effects import Answer, Ok
 from core.events import CommandReceived, ExposeOnNetwork, HideFromNetwork, ServiceSet
 from sim.action import Action, ActionCategory, HostAction, HostIndex
-from sim.expected.services import name_of
+from sim.expected.services import ALL_HOSTS, name_of
 from sim.faults.docker_plugin import NETWORKS
 from sim.faults.generator import GeneratorContext
 from sim.faults.services import BindService, RemoveService
@@ -39,9 +39,8 @@ class ServeOnNetwork(HostAction):
         host, name, services = simulation.world.hosts[self.host], name_of(self.service), simulation.expected.services
         if host.replica is None or not host.config.datapath:
             return False
-        if not services.record_request(
-            host.index, self.service, self.target, self.network, is_everywhere=self.is_everywhere
-        ):
+        listener = ALL_HOSTS if self.is_everywhere else host.config.peer
+        if not services.record_request(host.index, self.service, self.target, self.network, listener=listener):
             return False
         simulation.has_named_networks = True
         kind, target = ("export", self.target) if self.target else ("import", EXTERNAL_SERVER)

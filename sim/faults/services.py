@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from core.events import ServiceBind, ServiceRemove, ServiceSet
 from sim.action import Action, ActionCategory, HostAction, HostIndex
-from sim.expected.services import name_of
+from sim.expected.services import ALL_HOSTS, name_of
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -35,8 +35,9 @@ class Export(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
+        listener = ALL_HOSTS if self.is_everywhere else host.config.peer
         if host.replica is None or not simulation.expected.services.record_request(
-            host.index, self.service, self.container, is_everywhere=self.is_everywhere
+            host.index, self.service, self.container, listener=listener
         ):
             return False
         hosts = ("all",) if self.is_everywhere else ()

@@ -1,9 +1,9 @@
-"""Tests that I30 and I40 demand nothing that the manual does not promise."""
+"""Tests that the invariants demand nothing that the manual does not promise."""
 
 from __future__ import annotations
 
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import Attach, Cut, CutPower, Invite, Join, Kill, Pause, Reset, Start
+from sim.actions import Attach, Cut, CutPower, Export, Expose, Invite, Join, Kill, Pause, Reinstall, Reset, Start
 
 NAMES = ("relay", "ann", "bob", "cid")
 HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
@@ -41,3 +41,17 @@ def test_restarted_agent_may_hold_its_link_to_a_dead_host_for_a_minute() -> None
 def test_link_may_be_held_if_its_connection_is_reset_as_its_path_fails() -> None:
     steps = (Step(2_000, Attach("ann", "web")), Step(9_000, Reset("relay", "ann")), Step(9_000, Cut("relay", "ann")))
     assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/16", "seed", 110_000, steps)).violation
+
+
+def test_host_that_is_reinstalled_under_another_name_need_not_listen_for_its_former_service() -> None:
+    steps = (
+        Step(2_000, Attach("ann", "web")),
+        Step(3_000, Export("relay", 1)),
+        Step(9_000, Reinstall("relay", renamed=True)),
+        Step(30_000, Expose("relay")),
+    )
+    scenario = Scenario(
+        "1", HOSTS[:2], "10.32.0.0/16", "consensus", 40_000, steps, allow=("two-rings",), default_init=True
+    )
+    report = play(scenario)
+    assert (report.violation, report.skipped) == ("", ())
