@@ -6,6 +6,7 @@ long after its path has failed is no reason for that.
 
 from __future__ import annotations
 
+from core.types import PeerName
 from sim.world.host import Host
 from sim.world.world import World
 
@@ -20,9 +21,9 @@ class ClosedConnections:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._worked_us: dict[tuple[int, int], int] = {}
-        """For each host and connected neighbour, when their path last worked."""
-        self._closed_us: dict[tuple[int, int], int] = {}
+        self._worked_us: dict[tuple[int, PeerName], int] = {}
+        """For each host and connected neighbour, when their path last worked. A replaced machine has a new name."""
+        self._closed_us: dict[tuple[int, PeerName], int] = {}
 
     def look(self) -> None:
         """Record which connections have closed. Call this about once a second."""
@@ -30,14 +31,15 @@ class ClosedConnections:
         self._worked_us = {}
         for host in world.hosts:
             for connection, end in host.links.values():
-                pair = host.index, connection.beyond(end).host
-                has_failed = world.network.is_cut(*pair) or world.is_powered_off(pair[1])
+                neighbour = world.hosts[connection.beyond(end).host]
+                pair = host.index, neighbour.config.peer
+                has_failed = world.network.is_cut(host.index, neighbour.index) or world.is_powered_off(neighbour.index)
                 self._worked_us[pair] = before.get(pair, world.now_us) if has_failed else world.now_us
         for pair, worked_us in before.items():
             if pair not in self._worked_us and world.now_us - worked_us <= DETECTED_US:
                 self._closed_us[pair] = world.now_us
 
-    def held_by(self, host: Host) -> list[int]:
+    def held_by(self, host: Host) -> list[PeerName]:
         """Return the neighbours whose links a host may still hold."""
         recent = (pair for pair, closed_us in self._closed_us.items() if self._world.now_us - closed_us < HELD_US)
         return [neighbour for holder, neighbour in recent if holder == host.index]

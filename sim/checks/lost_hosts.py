@@ -77,13 +77,14 @@ def _sides(conditions: Conditions) -> Iterator[tuple[Host, list[Host]]]:
         if len(indices) == len(world.hosts) or not conditions.is_healthy(host):
             continue
         side = [world.hosts[index] for index in indices]
-        if not any(_may_hold_link_beyond(conditions, member, indices) for member in side):
+        if not any(_may_hold_link_beyond(conditions, member, side) for member in side):
             yield host, side
 
 
-def _may_hold_link_beyond(conditions: Conditions, host: Host, side: list[int]) -> bool:
+def _may_hold_link_beyond(conditions: Conditions, host: Host, side: list[Host]) -> bool:
     has_restarted = host.life > 1 and conditions.simulation.world.now_us - host.started_us < HELD_US
-    return has_restarted or any(neighbour not in side for neighbour in conditions.paths.closed.held_by(host))
+    near = [member.config.peer for member in side]
+    return has_restarted or any(neighbour not in near for neighbour in conditions.paths.closed.held_by(host))
 
 
 def _is_starting(host: Host) -> bool:
