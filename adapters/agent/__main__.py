@@ -25,6 +25,9 @@ VERBS = {
     "why": "adapters.agent.subcommands.history:why",
 }
 """The handler of each subcommand. Only its module is imported, because importing the whole agent takes a second."""
+COLLECT_AFTER = 10_000
+"""The garbage collector's generation 0 threshold. With Python's default of 700, it would scan the modules that are
+being imported over and over, and later the facts of a large network: a million objects without cycles."""
 
 
 def main(args: list[str]) -> int:
@@ -38,6 +41,7 @@ def main(args: list[str]) -> int:
 
 
 if __name__ == "__main__":
+    gc.set_threshold(COLLECT_AFTER)
     exit_status = run_program(lambda: main(sys.argv[1:]))
     # Otherwise Python collects all objects before it exits, while the next agent is waiting.
     gc.freeze()

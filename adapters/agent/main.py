@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import os
 import signal
 import sys
@@ -42,9 +41,6 @@ from core.log_level import LogLevel
 
 READY_TIMEOUT_S = 15.0
 """How long `weave launch` waits for the helper processes once the agent is running, before it reports them as late."""
-COLLECT_AFTER = 10_000
-"""The garbage collector's generation 0 threshold. The facts of a large network are a million objects without cycles,
-which Python's default of 700 would scan over and over."""
 
 
 def run(start: Start, ready_fd: int | None = None) -> int:
@@ -53,7 +49,6 @@ def run(start: Start, ready_fd: int | None = None) -> int:
     The agent writes `ok` to `ready_fd` once it is running, or else the reason why it cannot start.
     """
     raise_limit()
-    gc.set_threshold(COLLECT_AFTER)
     try:
         warning = check_host(start.settings)
         settings, moved = prepare_node(start.settings, has_containers, partial(discard_cluster, start.settings))
