@@ -280,7 +280,7 @@ def test_a_service_on_a_removed_host_is_reported_and_moves_to_its_successor_by_n
     run(network, A, export)
     configure(network, E, nickname="c")
     network.do(CutPower(C), Join(E, A), wait_ms=100_000)
-    assert "is bound to" not in problems(network, A)
+    assert f"is bound to a host that is unreachable ({peer_name(C)})" in problems(network, A)
     assert "several hosts are named" in run(network, A, export)
     assert "IPs taken over" in run(network, A, events.RemovePeers((peer_name(C),), False))
     assert f"removed or revoked ({peer_name(C)}), so no host serves it" in problems(network, B)
@@ -293,4 +293,6 @@ def test_a_service_is_still_reported_after_its_host_is_forgotten() -> None:
     network = Network(is_locked=False)
     run(network, A, ServiceSet("shop", "export", "8080", ("b", "c"), ("shop:80",)))
     network.remove_and_purge(C, by=A)
-    assert f"removed or revoked ({peer_name(C)}); run " in problems(network, B)
+    assert f"removed or revoked ({peer_name(C)}); no healthy" in problems(network, B)
+    (service,) = network.replica(B).services.describe()
+    assert "weave service export" in service.advice
