@@ -13,7 +13,7 @@ from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import endpoint_key, service_key
 from core.facts.types import EndpointRecord, ServiceRecord, gone, put
-from core.services.build_status import describe
+from core.services.build_status import LocalFindings, describe
 from core.services.listeners import EndpointSelection, HostState, compute_listeners
 from core.services.local_endpoints import LocalEndpoints
 from core.services.registry import EXPORT, IMPORT, REMOVED, ServiceRegistry
@@ -76,7 +76,7 @@ def test_incrementally_updated_service_registry_equals_a_rebuilt_one(
         incremental.refresh()
         rebuilt = registry_on(facts)
         rebuilt.refresh()
-        assert describe(incremental, ME) == describe(rebuilt, ME)
+        assert describe(incremental, LocalFindings()) == describe(rebuilt, LocalFindings())
         for name in NAMES:
             assert selection.of(name, PEERS) == EndpointSelection(rebuilt, ME).of(name, PEERS)
 
@@ -96,7 +96,7 @@ def test_winning_service_definition_does_not_depend_on_arrival_order(
             change = put(service_key(name), record)
             facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
             registry.refresh()
-        descriptions.append(describe(registry, ME))
+        descriptions.append(describe(registry, LocalFindings()))
     assert descriptions[0] == descriptions[1]
 
 
