@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -24,7 +23,6 @@ def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
 
     monkeypatch.setattr(main, "check_host", refuse)
     monkeypatch.setattr(main, "raise_limit", lambda: None)
-    monkeypatch.setattr(main, "gc", SimpleNamespace(set_threshold=lambda _: None))
     return Start(host_settings(tmp_path))
 
 
