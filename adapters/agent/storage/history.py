@@ -35,6 +35,9 @@ WAL_KEPT_SIZE = 1024 * 1024
 """The size to which the write-ahead log is truncated, in bytes."""
 ENTRY_OVERHEAD = 32
 """The estimated storage overhead per entry, in bytes."""
+RETRY_BYTES_PER_MS = 16
+"""The average rate at which failing snapshots are written. An attempt reads the whole journal, whose commits wait
+meanwhile. A small network retries after seconds, and one that exceeds the default size after 35 minutes."""
 
 _SCHEMA = (
     "CREATE TABLE entries (number INTEGER PRIMARY KEY, at_ms INTEGER NOT NULL, body BLOB NOT NULL)",
@@ -53,7 +56,7 @@ TimedCommit = tuple[int, list[Delta], tuple[Origin, ...]]
 class History:
     """The history file, open for writing.
 
-    Disk errors are never raised: they are stored in `problem`, and the next commit retries.
+    Disk errors are never raised: they are stored in `problem`, and a later commit retries.
 
     The journal's thread calls `append`; the methods are not thread-safe. Entries are ordered by sequence number rather
     than by time, because the wall clock may step backwards.
@@ -78,6 +81,8 @@ class History:
         self._segment_base_size = 0
         self._size = 0
         self._gap = "no history was recorded"
+        self._backoff_ms = range(0)
+        """The times at which a failed snapshot is not retried. A clock that is set back before them ends the wait."""
 
     def begin(self, heads: Heads, at_ms: int) -> None:
         """Open or create the file after a start. `heads` are the streams of the journal."""
@@ -98,6 +103,8 @@ class History:
         if not commits:
             return
         at_ms = commits[-1][0]
+        if at_ms in self._backoff_ms:
+            return
         if self._database is None or self.problem or self._segment_first == 0:
             self.problem = ""
             if self._database is None:
@@ -177,9 +184,11 @@ class History:
             number += 1
             body = encode_entry([delta], [])
             size += len(body) + ENTRY_OVERHEAD
+            self._backoff_ms = range(at_ms, at_ms + size // RETRY_BYTES_PER_MS)
             if 2 * size > self._size_max:
                 raise _TooLarge(
-                    f"the current facts take more than half of the {self._size_max} bytes that --history-size allows"
+                    f"the current facts take more than half of the {self._size_max} bytes that --history-size allows; "
+                    "raise it with 'weave set --history-size MIB'"
                 )
             database.execute("INSERT INTO entries VALUES (?, ?, ?)", (number, at_ms, body))
             heads[delta.origin] = (delta.head.seq, delta.head.fingerprint)
@@ -191,6 +200,7 @@ class History:
         self._write_heads(heads)
         self._expire_segments(at_ms)
         database.execute("COMMIT")
+        self._backoff_ms = range(0)
         self._heads, self._number, self._segment_first, self._gap = heads, number, first, ""
         self._segment_began_ms, self._segment_base_size, self._size = at_ms, size, size
 

@@ -206,7 +206,7 @@ class Journal:
             try:
                 self._history.append(self._not_in_history)
             except Exception as error:
-                # The history is optional. With the next commit, it opens its file again and begins a new segment.
+                # The history is optional. With a later commit, it opens its file again and begins a new segment.
                 self._history.close()
                 self._post_report(partial(report_failure, "writing the history", error))
             self._not_in_history = []

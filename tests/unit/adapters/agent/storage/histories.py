@@ -23,9 +23,11 @@ class Host:
         self.size_max = size_max
         self.store = Store()
         self.last = 0
+        self.snapshots = 0
         self.history = self.open(0)
 
     def streams(self) -> list[Delta]:
+        self.snapshots += 1
         return [self.store.delta_for(origin, 0) for origin in self.store.origins()]
 
     def open(self, at_ms: int) -> History:

@@ -141,23 +141,49 @@ def test_corrupt_or_foreign_history_file_is_recreated(host: Host, corrupt: Calla
         past(host.path, 19)
 
 
+def limit_disk(host: Host, *, free_pages: int) -> None:
+    database = host.history._database
+    assert database is not None
+    pages = database.execute("PRAGMA page_count").fetchone()[0]
+    database.execute(f"PRAGMA max_page_count = {pages + free_pages}")
+
+
 def test_full_disk_leaves_a_gap_and_recording_resumes(host: Host) -> None:
     host.write_fact(10, "a")
     before = host.store.copy()
-    other = sqlite3.connect(host.path, isolation_level=None)
-    pages = other.execute("PRAGMA page_count").fetchone()[0]
-    other.close()
-    assert host.history._database is not None
-    host.history._database.execute(f"PRAGMA max_page_count = {pages}")
+    limit_disk(host, free_pages=0)
     host.write_fact(20, "b", bytes(16_000))
     host.write_fact(25, "c", bytes(16_000))
     assert "full" in host.history.problem
-    host.history._database.execute("PRAGMA max_page_count = 100000")
-    host.write_fact(30, "d")
+    limit_disk(host, free_pages=100_000)
+    host.write_fact(3_000, "d")
     assert host.history.problem == ""
-    assert host.at(29) == before
-    assert "full" in past(host.path, 29).gap
-    assert host.at(30) == host.store
+    assert host.at(2_999) == before
+    assert "full" in past(host.path, 2_999).gap
+    assert host.at(3_000) == host.store
+
+
+@pytest.mark.parametrize("retry_at_ms", [70_000, 5_000], ids=["a minute later", "clock set back"])
+@pytest.mark.parametrize(
+    ("size_max", "free_pages", "problem"), [(MIB // 4, 100_000, "--history-size"), (MIB, 0, "full")]
+)
+def test_failed_snapshot_is_not_repeated_for_every_commit(
+    tmp_path: Path, size_max: int, free_pages: int, problem: str, retry_at_ms: int
+) -> None:
+    host = Host(tmp_path / "history.db", size_max=size_max)
+    limit_disk(host, free_pages=free_pages)
+    keys = [f"large{number}" for number in range(10)]
+    host.commit(10_000, host.store.write(OTHER, [Change(key, "kind.1", bytes(16_000)) for key in keys]))
+    before = host.snapshots
+    for at_ms in range(10_000, 15_000, 50):
+        host.write_fact(at_ms, "small", str(at_ms).encode())
+        assert problem in host.history.problem
+    assert host.snapshots == before + 1
+
+    limit_disk(host, free_pages=100_000)
+    host.commit(retry_at_ms, host.store.write(OTHER, [Change(key, "kind.1", None) for key in keys]))
+    assert host.history.problem == ""
+    assert host.at(retry_at_ms) == host.store
 
 
 def test_journal_commits_are_also_written_to_the_history(tmp_path: Path) -> None:
