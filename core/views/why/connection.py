@@ -193,7 +193,7 @@ class _Connection:
         if route:
             advice = [remedy([source.record])] if source.record else []
             return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", *route, *advice]
-        return policy_verdict(self._context, policy, policy.tables, (*path.addresses(), self._port), target.record)
+        return policy_verdict(self._context, policy, (*path.addresses(), self._port), target.record)
 
     def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
         """Yield what can still be wrong with an allowed connection."""

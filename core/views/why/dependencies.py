@@ -127,5 +127,5 @@ class _Checker:
 
     def _allows_any(self, path: Path, ports: Sequence[Port]) -> bool:
         context, policy, ends = self._snapshot.context, self._snapshot.policy, path.addresses()
-        verdicts = (policy_verdict(context, policy, policy.tables, (*ends, port), None) for port in ports)
+        verdicts = (policy_verdict(context, policy, (*ends, port), None) for port in ports)
         return any(is_allowed for is_allowed, _ in verdicts)
