@@ -40,8 +40,10 @@ class HistoryRoutes(AgentPart):
     async def _at(self, request: web.Request) -> web.Response:
         when, what, argument, form = (request.query.get(name, "") for name in ("time", "what", "argument", "format"))
         config, history, now_ms = self._settings.config, self._settings.data / HISTORY_FILE, now().wall_ms
+        error = self._status.history_error
         return await self._answer(
-            request, lambda _: history_text.at(config, history, now_ms, when, what, argument, form=form)
+            request,
+            lambda _: history_text.at(config, history, now_ms, when, what, argument, form=form, write_error=error),
         )
 
     async def _sole_relay(self, request: web.Request) -> web.Response:

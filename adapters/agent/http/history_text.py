@@ -73,10 +73,20 @@ def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> 
     return "".join(lines)
 
 
-def at(config: Config, history: Path, now_ms: int, when: str, what: str, argument: str, *, form: str = "") -> str:
+def at(
+    config: Config,
+    history: Path,
+    now_ms: int,
+    when: str,
+    what: str,
+    argument: str,
+    *,
+    form: str = "",
+    write_error: str = "",
+) -> str:
     """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: QueryError."""
     try:
-        state = past(history, moment(when, now_ms))
+        state = past(history, moment(when, now_ms), write_error=write_error)
         past_view = Past(config, state.streams, state.requested_ms, random.Random(0))
         if what == "why":
             facts = learnt(history, history_search_terms(argument, past_view), until=state.number)

@@ -187,8 +187,7 @@ class History:
             self._backoff_ms = range(at_ms, at_ms + size // RETRY_BYTES_PER_MS)
             if 2 * size > self._size_max:
                 raise _TooLarge(
-                    f"the current facts take more than half of the {self._size_max} bytes that --history-size allows; "
-                    "raise it with 'weave set --history-size MIB'"
+                    f"the current facts take more than half of the {self._size_max} bytes that --history-size allows"
                 )
             database.execute("INSERT INTO entries VALUES (?, ?, ?)", (number, at_ms, body))
             heads[delta.origin] = (delta.head.seq, delta.head.fingerprint)

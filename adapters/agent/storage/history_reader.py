@@ -76,8 +76,11 @@ class _Stream:
     """The newest fact of each key."""
 
 
-def past(path: Path, at_ms: int) -> Past:
-    """Return the facts of the host at a time. O(one segment). Raises: HistoryError."""
+def past(path: Path, at_ms: int, *, write_error: str = "") -> Past:
+    """Return the facts of the host at a time. O(one segment). Raises: HistoryError.
+
+    The file shows only the gaps that have ended. `write_error` is the running agent's reason for one that has not.
+    """
     with _open(path) as database:
         segments = _segments(database)
         if not segments:
@@ -98,6 +101,8 @@ def past(path: Path, at_ms: int) -> Past:
         gap = ""
         if last == len(rows) - 1 and index + 1 < len(segments) and segments[index + 1][3]:
             gap = f"until {utc_text(segments[index + 1][1])} UTC {segments[index + 1][3]}"
+        elif last == len(rows) - 1 and index + 1 == len(segments) and write_error:
+            gap = f"from then on, the agent {write_error}"
         streams = _apply_entries([row[2] for row in rows[: last + 1]])
         is_stepped = any(row[1] > at_ms for row in rows[:last])
         return Past(at_ms, rows[last][1], rows[last][0], streams, is_stepped, gap)

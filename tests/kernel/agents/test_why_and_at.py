@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+import sqlite3
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -61,3 +63,25 @@ def test_why_and_at_explain_the_current_and_past_holder_of_an_address(lab: Lab) 
     weave(lab, "C", "stop")
     assert f"{address} is held by d0 on A" in weave(lab, "C", "why", address), "without an agent, the journal is read"
     assert "begins at" in weave(lab, "C", "at", "-1h", "status")
+
+
+def test_at_reports_a_gap_while_the_history_cannot_be_written(lab: Lab) -> None:
+    def gap(when: str) -> str:
+        return json.loads(weave(lab, "B", "at", when, "report"))["AsOf"]["Gap"]
+
+    before = str(time.time())
+    time.sleep(1.1)
+    weave(lab, "B", "dns-add", "192.0.2.1", "-h", "recorded.weave.local")
+    eventually_contains(lambda: weave(lab, "B", "at", "-0s", "status", "dns"), "192.0.2.1")
+
+    with closing(sqlite3.connect(Path(lab.environment("B")["WEAVE_DATA_DIR"], "history.db"))) as other_program:
+        other_program.execute("BEGIN IMMEDIATE")
+        weave(lab, "B", "dns-add", "192.0.2.2", "-h", "missed.weave.local")
+        eventually_contains(lambda: weave(lab, "B", "status"), "cannot write the history")
+        assert "changes in that period are unknown" in weave(lab, "B", "at", "-0s", "status", "dns")
+        assert "database is locked" in gap("-0s")
+        assert gap(before) == ""
+
+    weave(lab, "B", "dns-add", "192.0.2.3", "-h", "resumed.weave.local")
+    eventually_contains(lambda: weave(lab, "B", "at", "-0s", "status", "dns"), "192.0.2.2")
+    assert gap("-0s") == ""

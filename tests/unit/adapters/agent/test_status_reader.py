@@ -26,7 +26,10 @@ def test_alarms_of_the_history_and_of_components_are_read_again_each_time() -> N
     )
     assert asyncio.run(reader.snapshot()).status.alarms == ("the proxy is down",)
     journal.history_error, alarms[:] = "the disk is full", ["no nftables", ""]
-    assert asyncio.run(reader.snapshot()).status.alarms == ("the disk is full", "no nftables")
+    assert asyncio.run(reader.snapshot()).status.alarms == (
+        "the disk is full; check the disk, or change the history's size with 'weave set --history-size MIB'",
+        "no nftables",
+    )
     assert [problem.kind for problem in asyncio.run(reader.snapshot()).status.problems] == [
         "history-unwritable",
         "firewall",
