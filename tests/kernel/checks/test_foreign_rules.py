@@ -104,3 +104,13 @@ def test_rule_for_broadcasts_is_missed_only_while_the_bridge_exists(host: Firewa
     assert "blocks broadcast and multicast" in warnings()
     host.run("ip link del weave")
     assert warnings() == ""
+
+
+def test_dockers_own_rules_are_no_warning_on_a_host_without_an_uplink(host: FirewalledHost) -> None:
+    host.run("""
+        ip link del eth0; ip link add docker_gwbridge up type bridge; ip addr add 172.18.0.1/16 dev docker_gwbridge
+        iptables-nft -P FORWARD DROP
+        iptables-nft -A FORWARD -o docker_gwbridge -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+        iptables-nft -A FORWARD -i docker_gwbridge ! -o docker_gwbridge -j ACCEPT""")
+    host.reconcile()
+    assert [item.result for item in host.findings(knows_peer=False) if item.verdict in (WARNING, ERROR)] == []
