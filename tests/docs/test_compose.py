@@ -160,15 +160,6 @@ def test_a_project_keeps_its_data_after_weavenet_is_gone(guide: Guide) -> None:
         guide.join("home1")
 
 
-def test_a_host_that_rejoins_under_a_new_peer_name_needs_no_force(guide: Guide) -> None:
-    guide.shells["home1"].run("weave reset")
-    guide.join("home1", "--name=7e:00:00:00:00:11")
-    for name in ("home1", "home2", SERVER):
-        guide.shells[name].run("settled; weave compose-up --wait")
-    assert guide.shells["home1"].run(ORDER) == "teapot"
-    guide.shells[SERVER].run("docker exec shop-web-1 ping -c 1 db")
-
-
 def test_no_client_meets_an_empty_database_after_the_loss_of_its_host(orders: Guide) -> None:
     orders.network.shut_down("home1")
     orders.follow(RECOVERY, "Restore the database on another host")
@@ -184,6 +175,16 @@ def test_no_client_meets_an_empty_database_after_its_host_is_reinstalled(orders:
     orders.reinstall("home1")
     orders.follow(RECOVERY, "Restore the database on a reinstalled host")
     assert _counts_that_the_client_saw(orders) == {"1000"}
+
+
+def test_a_host_that_rejoins_under_a_new_peer_name_needs_no_force(guide: Guide) -> None:
+    # This follows the tests that run `weave rmpeer`, which would wait for the vote of the old peer name.
+    guide.shells["home1"].run("weave reset")
+    guide.join("home1", "--name=7e:00:00:00:00:11")
+    for name in ("home1", "home2", SERVER):
+        guide.shells[name].run("settled; weave compose-up --wait")
+    assert guide.shells["home1"].run(ORDER) == "teapot"
+    guide.shells[SERVER].run("docker exec shop-web-1 ping -c 1 db")
 
 
 def _counts_that_the_client_saw(guide: Guide) -> set[str]:
