@@ -46,7 +46,7 @@ LAB = """
 name = "many{pid}"
 [[host]]
 name = "A"
-launch = ["--no-discovery", "--ipalloc-init", "consensus=1"]
+launch = ["--no-discovery", "--ipalloc-init", "consensus=1", "--history-size", "128"]
 peers = []
 [[host]]
 name = "B"
