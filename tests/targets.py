@@ -7,7 +7,14 @@ test has exactly one target, and a new file gets that of its directory. Each run
 `make test-system` has the main paths, and aims at 30 minutes. `make test-compatibility` runs nightly and for releases.
 """
 
-from tests.support.releases import VERSION_0_6_0, VERSION_0_7_0, VERSION_0_8_0, VERSION_0_9_0, VERSION_0_10_0
+from tests.support.releases import (
+    VERSION_0_6_0,
+    VERSION_0_7_0,
+    VERSION_0_8_0,
+    VERSION_0_9_0,
+    VERSION_0_10_0,
+    VERSION_0_11_0,
+)
 
 TARGETS = {
     "test": (
@@ -149,6 +156,7 @@ OLDER_VERSIONS = {
         VERSION_0_8_0,
         VERSION_0_9_0,
         VERSION_0_10_0,
+        VERSION_0_11_0,
     ),
 }
 """The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
