@@ -16,14 +16,19 @@ import pytest
 
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.command.compose import files, host_directory
+from adapters.command.compose.data import Kind, Storage
 from adapters.command.compose.declaration import digest_of
 from adapters.command.compose.stored import Applied, DataRecord, Stored
+from adapters.command.compose.transfer.record import Record, RecordFile, SavedContainer
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.storage import HostPath
+from adapters.shared.docker.storage import Directories, HostPath
 from tests.unit.adapters.command.compose.situations import NAMED, PEERS, bind, plan, shop
 
-SAMPLES_0_10, SAMPLES_0_11 = (Path(__file__).with_name(f"samples-{version}") for version in ("0.10.0", "0.11.0"))
+SAMPLES_0_10, SAMPLES_0_11, SAMPLES_0_12 = (Path(__file__).with_name(f"samples-0.{minor}.0") for minor in (10, 11, 12))
 SAMPLE_PROJECT = shop(web={"volumes": [NAMED | {"read_only": True}]})
+FILES_OF_0_12 = "/var/lib/shop/files"
+PROJECT_OF_0_12 = shop(db={"volumes": [NAMED, {"type": "bind", "source": FILES_OF_0_12, "target": "/files"}]})
+HOST_OF_0_12 = {"paths": {FILES_OF_0_12: HostPath(FILES_OF_0_12)}, "directories": Directories("/var/lib/shop")}
 OVERRIDE_OF_0_9 = "# Written by 'weave compose-override'.\nnetworks: {default: {driver: weavenet}}\n"
 
 
@@ -58,6 +63,11 @@ def install_samples(samples: Path) -> None:
     shutil.move("shop.yaml", host_directory.host_file("shop"))
 
 
+def declaration_and_services(path: Path) -> tuple[str, str]:
+    text = path.read_text()
+    return text.splitlines()[0], text[text.index("\nservices:") :]
+
+
 def test_the_files_of_0_10_0_are_read_and_weave_yaml_only_gains_the_peer_names() -> None:
     install_samples(SAMPLES_0_10)
     assert files.read_applied("shop") == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}})
@@ -80,14 +90,43 @@ def test_the_files_of_0_11_0_are_read_and_their_placement_repeats_without_force(
 
 
 def test_a_repeated_placement_of_0_11_0_keeps_its_declaration_and_recreates_no_container() -> None:
-    def declaration_and_services(path: Path) -> tuple[str, str]:
-        text = path.read_text()
-        return text.splitlines()[0], text[text.index("\nservices:") :]
-
     install_samples(SAMPLES_0_11)
     convert("").record_version("shop")
     expected = declaration_and_services(SAMPLES_0_11 / "shop.yaml")
     assert declaration_and_services(host_directory.host_file("shop")) == expected
+
+
+def test_the_files_of_0_12_0_are_read_and_their_placement_repeats_without_force() -> None:
+    install_samples(SAMPLES_0_12)
+    found, applied = files.ProjectFiles(PlainVariables()), files.read_applied("shop")
+    data, peers = {"db": DataRecord(["a"], [FILES_OF_0_12, "shop_data"], [], [])}, {"a": PEERS["a"], "b": PEERS["b"]}
+    assert applied == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}}, data, "/var/lib/shop", peers)
+    assert found.stored == Stored("shop", ["a=db", "b"], [], default_files=True, peers=peers)
+    assert (found.own, list(found.notes())) == (["compose.yaml"], [])
+    assert plan("", PROJECT_OF_0_12, stored=found.stored, applied=applied, **HOST_OF_0_12).risks == []
+
+
+def test_a_repeated_placement_of_0_12_0_keeps_its_declaration_and_recreates_no_container() -> None:
+    install_samples(SAMPLES_0_12)
+    convert("", PROJECT_OF_0_12, **HOST_OF_0_12).record_version("shop")
+    expected = declaration_and_services(SAMPLES_0_12 / "shop.yaml")
+    assert declaration_and_services(host_directory.host_file("shop")) == expected
+
+
+def test_the_record_of_a_move_that_0_12_0_has_not_finished_is_read() -> None:
+    install_samples(SAMPLES_0_12)
+    record = RecordFile(SAMPLES_0_12 / "shop.transfer").load()
+    mounts = Storage(Kind.VOLUME, "shop_data", "/data"), Storage(Kind.DIRECTORY, FILES_OF_0_12, "/files")
+    container_id = "8be21b561756d7d491c9d8aa9f06aa1877099f095376bd539def08823dabac41"
+    assert record == Record(
+        command="weave compose-up --send-to other:/var/lib/shop a= b",
+        target_peer=PEERS["b"],
+        services=("db",),
+        mounts=tuple(("db", mount) for mount in mounts),
+        containers=(SavedContainer(container_id, "unless-stopped", was_running=True),),
+    )
+    assert [mount.is_here for _, mount in record.mounts] == [True, False]
+    assert not record.is_released(files.read_applied("shop"))
 
 
 def test_the_keys_of_a_later_version_are_kept_with_their_types() -> None:

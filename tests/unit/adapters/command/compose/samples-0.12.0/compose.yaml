@@ -1,0 +1,2 @@
+services: {db: {image: "weavenet-test/busybox:1", stop_signal: SIGKILL, restart: unless-stopped, command: [httpd, -f, -h, /data], volumes: ["data:/data", "./files:/files"]}, web: {image: "weavenet-test/busybox:1", stop_signal: SIGKILL, command: [sh, -c, "hostname >/tmp/index.html; exec httpd -f -h /tmp"], restart: unless-stopped}}
+volumes: {data: {}}
