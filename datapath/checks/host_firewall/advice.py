@@ -1,11 +1,16 @@
-"""Words the remedy for blocked traffic, as commands of the program that manages the firewall. It performs no I/O."""
+"""Words the remedy for blocked traffic, as commands of the program that manages the firewall. It performs no I/O.
+
+The commands open only the traffic that the finding names. Where a frontend cannot do that, the advice states the rest.
+"""
 
 from __future__ import annotations
 
 import re
 import shlex
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
+from core.defaults import GATEWAY_NETWORK
 from datapath.checks.host_firewall.decision import Cause
 from datapath.checks.host_firewall.traffic import Selector
 from datapath.firewall import iptables_accept
@@ -23,12 +28,16 @@ def remedy(cause: Cause, selectors: Sequence[Selector], bridge: str) -> str:
     table, hook, rule = cause.table, cause.base_chain.hook, cause.rules[0]
     is_mesh = all(selector.protocol for selector in selectors)
     goal = "allow this traffic from your other hosts; to allow it from anywhere" if is_mesh else "to allow it"
-    is_ufw = hook == "input" and any(chain in table.chains for chain in UFW_CHAINS)
+    # Neither frontend can match a service's port, because both see its packets after DNAT.
+    has_service = any(selector.listener for selector in selectors)
+    is_ufw = hook == "input" and not has_service and any(chain in table.chains for chain in UFW_CHAINS)
     if table.name == "firewalld" or is_ufw:
-        if rule.conditions or hook not in ("input", "forward"):
-            # Both frontends would put a new rule behind this one.
+        if rule.conditions or has_service or hook not in ("input", "forward"):
+            # Both frontends would put a new rule behind this one, or need one that opens too much.
             return CHANGE_RULE
-        commands = _ufw(selectors, bridge) if is_ufw else _firewalld(selectors, bridge, rule.chain)
+        if not is_mesh:
+            goal += ", and also to let these containers reach every port of this host and all its networks"
+        commands = _ufw(selectors) if is_ufw else _firewalld(selectors, bridge, rule.chain)
         return f"{goal}, run: {'; '.join(dict.fromkeys(commands))}"
     if hook not in ("input", "forward", "output"):
         return CHANGE_RULE
@@ -48,12 +57,10 @@ def listing_command(cause: Cause) -> str:
     return f"{table.program} -t {table.name} -S"
 
 
-def _ufw(selectors: Sequence[Selector], bridge: str) -> Iterator[str]:
+def _ufw(selectors: Sequence[Selector]) -> Iterator[str]:
     for selector in selectors:
-        source = "from any" if selector.protocol else f"in on {shlex.quote(bridge)}"
         port = f" port {selector.port}" if selector.port else ""
-        protocol = f" proto {selector.protocol}" if selector.protocol else ""
-        yield f"ufw allow {source} to any{port}{protocol}"
+        yield f"ufw allow from any to any{port} proto {selector.protocol}"
 
 
 def _firewalld(selectors: Sequence[Selector], bridge: str, chain: str) -> Iterator[str]:
@@ -64,29 +71,46 @@ def _firewalld(selectors: Sequence[Selector], bridge: str, chain: str) -> Iterat
             yield f"{in_zone} --add-port={selector.port}/{selector.protocol}"
         elif selector.protocol:
             yield f"{in_zone} --add-protocol={selector.protocol}"
-        elif selector.in_interface not in ("", bridge):
+        elif selector.in_interface == GATEWAY_NETWORK:
             yield f"{PERMANENT} --zone=trusted --change-interface={selector.in_interface}"
         else:
             yield f"{PERMANENT} --new-zone={ZONE}"
             yield f"{PERMANENT} --zone={ZONE} --set-target=ACCEPT"
             yield f"{PERMANENT} --zone={ZONE} --change-interface={shlex.quote(bridge)}"
-            if not selector.in_interface:
+            if selector.in_interface != bridge:
                 yield f"{PERMANENT} --new-policy=to-{ZONE}"
                 for setting in ("--add-ingress-zone=ANY", f"--add-egress-zone={ZONE}", "--set-target=ACCEPT"):
                     yield f"{PERMANENT} --policy=to-{ZONE} {setting}"
     yield RELOAD
 
 
-def _nft(cause: Cause, selectors: Sequence[Selector]) -> Iterator[str]:
-    matches = ["ct state established,related"] if _needs_rule_for_replies(cause, selectors) else []
+def _rules(selectors: Sequence[Selector], hook: str) -> Iterator[tuple[Selector, bool]]:
+    """Yield what each rule for a hook matches, and whether it is the one for replies."""
     for selector in selectors:
+        if hook != "output" or not selector.in_interface:
+            yield selector, False
+        if selector.in_interface != selector.out_interface and hook != "input":
+            yield replace(selector, in_interface=selector.out_interface, out_interface=selector.in_interface), True
+        elif selector.port and hook == "output":
+            yield selector, True
+
+
+def _nft(cause: Cause, selectors: Sequence[Selector]) -> Iterator[str]:
+    # A rule that names a protocol misses the ICMP errors of its connections, which path MTU discovery needs.
+    matches = ["ct status dnat ct state related"] if any(selector.listener for selector in selectors) else []
+    for selector, is_reply in _rules(selectors, cause.base_chain.hook):
         parts = {
-            f"{selector.protocol} dport {selector.port}": selector.port,
+            f"{selector.protocol} {'sport' if is_reply else 'dport'} {selector.port}": selector.port,
             f"meta l4proto {selector.protocol}": selector.protocol and not selector.port,
             f'iifname "{selector.in_interface}"': selector.in_interface,
             f'oifname "{selector.out_interface}"': selector.out_interface,
-            "ct status dnat": selector.is_dnat,
+            "ct state established,related": is_reply,
         }
+        if listener := selector.listener:
+            parts |= {
+                f"ct status dnat meta l4proto {listener.protocol} ct original proto-dst {listener.port}": True,
+                f"ct original {'ip6' if ':' in listener.address else 'ip'} daddr {listener.address}": listener.address,
+            }
         matches.append(" ".join(part for part, is_used in parts.items() if is_used))
     chain = f"{cause.table.family} {cause.table.name} {cause.base_chain.name}"
     for match in matches:
@@ -94,21 +118,23 @@ def _nft(cause: Cause, selectors: Sequence[Selector]) -> Iterator[str]:
 
 
 def _iptables(cause: Cause, selectors: Sequence[Selector]) -> Iterator[str]:
-    matches = ["-m conntrack --ctstate ESTABLISHED,RELATED"] if _needs_rule_for_replies(cause, selectors) else []
-    for selector in selectors:
+    # As in `_nft`. A list of states would match either of them.
+    icmp_errors = "-m conntrack --ctstate DNAT -m conntrack --ctstate RELATED"
+    matches = [icmp_errors] if any(selector.listener for selector in selectors) else []
+    for selector, is_reply in _rules(selectors, cause.base_chain.hook):
         parts = {
             f"-p {selector.protocol}": selector.protocol,
-            f"--dport {selector.port}": selector.port,
+            f"--{'sport' if is_reply else 'dport'} {selector.port}": selector.port,
             f"-i {shlex.quote(selector.in_interface)}": selector.in_interface,
             f"-o {shlex.quote(selector.out_interface)}": selector.out_interface,
-            "-m conntrack --ctstate DNAT": selector.is_dnat,
+            "-m conntrack --ctstate ESTABLISHED,RELATED": is_reply,
         }
+        if listener := selector.listener:
+            parts |= {
+                f"-p {listener.protocol} -m conntrack --ctstate DNAT --ctorigdstport {listener.port}": True,
+                f"--ctorigdst {listener.address}": listener.address,
+            }
         matches.append(" ".join(part for part, is_used in parts.items() if is_used))
     table = "" if cause.table.name == "filter" else f" -t {cause.table.name}"
     for match in matches:
         yield f"{cause.table.program}{table} -I {cause.base_chain.name} {match} -j ACCEPT"
-
-
-def _needs_rule_for_replies(cause: Cause, selectors: Sequence[Selector]) -> bool:
-    is_one_way = any(selector.in_interface != selector.out_interface for selector in selectors)
-    return is_one_way or cause.base_chain.hook == "output"

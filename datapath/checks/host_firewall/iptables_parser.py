@@ -67,6 +67,7 @@ OPTIONS: dict[str, Callable[[str], Condition]] = {
     "--dport": lambda text: _ports(Field.DESTINATION_PORT, text),
     "--dports": lambda text: _ports(Field.DESTINATION_PORT, text),
     "--ports": lambda text: AnyOf(((_ports(Field.SOURCE_PORT, text),), (_ports(Field.DESTINATION_PORT, text),))),
+    "--ctorigdst": lambda text: Match(Field.ORIGINAL_DESTINATION, (address_range(text),)),
     "--ctorigdstport": lambda text: _ports(Field.ORIGINAL_PORT, text),
     "--ctstate": lambda text: AnyOf(tuple((_state(name),) for name in text.split(","))),
     "--state": lambda text: AnyOf(tuple((_state(name),) for name in text.split(","))),

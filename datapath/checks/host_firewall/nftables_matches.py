@@ -75,6 +75,8 @@ def _implied_protocols(expression: Json) -> Iterator[Condition]:
             yield Match(Field.VERSION, exactly(VERSIONS[header]))
         case {"payload": {"protocol": header}} if header in TRANSPORT_HEADERS:
             yield Match(Field.PROTOCOL, exactly(protocol_number(header)))
+        case {"ct": {"key": "ip daddr" | "ip6 daddr" as key}}:
+            yield Match(Field.VERSION, exactly(VERSIONS[key.split()[0]]))
         case {"concat": parts} | {"&": parts}:
             for part in parts:
                 yield from _implied_protocols(part)
@@ -145,6 +147,8 @@ def _field(expression: Json) -> Field:
             return Field.STATE
         case {"ct": {"key": "proto-dst", "dir": "original"}}:
             return Field.ORIGINAL_PORT
+        case {"ct": {"key": "ip daddr" | "ip6 daddr", "dir": "original"}}:
+            return Field.ORIGINAL_DESTINATION
         case {"fib": {"result": "type", "flags": ["daddr"]}}:
             return Field.DESTINATION_TYPE
     raise ValueError(f"unsupported expression: {expression}")
@@ -167,7 +171,7 @@ def _number(field: Field, value: Json) -> int:
             return number
         case list(flags) | {"|": flags}:
             return sum(_number(field, flag) for flag in flags)
-        case str(address) if field in (Field.SOURCE, Field.DESTINATION):
+        case str(address) if field in (Field.SOURCE, Field.DESTINATION, Field.ORIGINAL_DESTINATION):
             return address_range(address).start
         case str(name):
             return protocol_number(name) if field is Field.PROTOCOL else SYMBOLS[field][name]

@@ -12,7 +12,7 @@ FIRST, END = ALL_PRIORITIES.start, ALL_PRIORITIES.stop
 CONNTRACK, DNAT, SNAT = -200, -100, 100
 """The priorities at which the kernel tracks and translates. A NAT chain's priority only orders it among NAT chains."""
 _, _, SERVICES_PRIORITY = services.CHAINS["prerouting"]
-CONNTRACK_FIELDS = (Field.STATE, Field.IS_DNAT, Field.ORIGINAL_PORT)
+CONNTRACK_FIELDS = (Field.STATE, Field.IS_DNAT, Field.ORIGINAL_PORT, Field.ORIGINAL_DESTINATION)
 ANY_HOST = {4: ("1.0.0.0-126.255.255.255", "128.0.0.0-223.255.255.255"), 6: ("2000::/3", "fc00::/7")}
 EPHEMERAL_PORTS, UNPRIVILEGED_PORTS, ALL_PORTS = range(32768, 65536), range(1024, 65536), range(1, 65536)
 SYN, ACK = TCP_FLAGS["syn"], TCP_FLAGS["ack"]
@@ -52,8 +52,8 @@ class Connection:
             **{field: (name,) for field, name in interfaces.items() if name is not None},
             Field.VERSION: exactly(self.version),
             Field.PROTOCOL: tuple(exactly(PROTOCOLS[name])[0] for name in self.protocols),
-            Field.SOURCE: tuple(map(address_range, sender.addresses or ANY_HOST[self.version])),
-            Field.DESTINATION: tuple(map(address_range, receiver.addresses or ANY_HOST[self.version])),
+            Field.SOURCE: self._addresses(sender),
+            Field.DESTINATION: self._addresses(receiver),
             Field.SOURCE_PORT: (sender.ports,),
             Field.DESTINATION_PORT: (receiver.ports,),
             Field.TCP_FLAGS: exactly(flags),
@@ -65,7 +65,11 @@ class Connection:
             Field.STATE: exactly(STATES[state]),
             Field.IS_DNAT: exactly(False),
             Field.ORIGINAL_PORT: (self.server.ports,),
+            Field.ORIGINAL_DESTINATION: self._addresses(self.server),
         }
+
+    def _addresses(self, side: Side) -> tuple[range, ...]:
+        return tuple(map(address_range, side.addresses or ANY_HOST[self.version]))
 
 
 def inbound(connection: Connection) -> tuple[Path, ...]:
@@ -87,12 +91,13 @@ def translated(connection: Connection, endpoint: Side, *, masquerade: str, mark:
 
     The endpoint sees the address `masquerade` as its client. `mark` has the bits that our forward chain sets.
     """
-    tracked = {Field.IS_DNAT: exactly(True), Field.ORIGINAL_PORT: (connection.server.ports,)}
+    first_in = connection.packets()[0]
+    original = {field: first_in[field] for field in (Field.ORIGINAL_PORT, Field.ORIGINAL_DESTINATION)}
+    tracked = {Field.IS_DNAT: exactly(True), **original}
 
     def packets(client: Side, server: Side) -> list[Packet]:
         return [{**packet, **tracked} for packet in replace(connection, client=client, server=server).packets()]
 
-    first_in = connection.packets()[0]
     _, reply_out, later_in = packets(connection.client, connection.server)
     first, reply, later = packets(connection.client, endpoint)
     first_out, reply_in, later_out = packets(Side("", (masquerade,), connection.client.ports), endpoint)

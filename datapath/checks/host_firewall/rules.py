@@ -44,6 +44,8 @@ class Field(Enum):
     IS_DNAT = auto()
     ORIGINAL_PORT = auto()
     """The connection's destination port before DNAT."""
+    ORIGINAL_DESTINATION = auto()
+    """The connection's destination address before DNAT."""
 
 
 Value = range | str

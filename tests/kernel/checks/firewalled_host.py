@@ -37,18 +37,18 @@ class FirewalledHost:
     def __init__(self, stack: contextlib.ExitStack, *, version: int, port: int) -> None:
         self._stack, self._port = stack, port
         self._family = socket.AF_INET if version == 4 else socket.AF_INET6
-        self._host, self._client, self._container = Namespace(), Namespace(), Namespace()
-        for namespace in (self._host, self._client, self._container):
+        self.namespace, self.client, self.container = Namespace(), Namespace(), Namespace()
+        for namespace in (self.namespace, self.client, self.container):
             stack.callback(namespace.remove)
         self._host_ip, self._client_ip, bridge_ip, self._container_ip, self._subnet = ADDRESSES[version]
         self._functions = ""
         suffix = "/24" if version == 4 else "/64 nodad"
         self.run(f"""
-            ip link add eth0 up type veth peer name eth0 netns {self._client.name}
+            ip link add eth0 up type veth peer name eth0 netns {self.client.name}
             ip link add weave up type bridge
-            ip link add port master weave up type veth peer name eth0 netns {self._container.name}
+            ip link add port master weave up type veth peer name eth0 netns {self.container.name}
             ip addr add {self._host_ip}{suffix} dev eth0; ip addr add {bridge_ip}{suffix} dev weave""")
-        for namespace, address in ((self._client, self._client_ip), (self._container, self._container_ip)):
+        for namespace, address in ((self.client, self._client_ip), (self.container, self._container_ip)):
             self.run(
                 f"ip -n {namespace.name} addr add {address}{suffix} dev eth0; ip -n {namespace.name} link set eth0 up"
             )
@@ -56,7 +56,7 @@ class FirewalledHost:
 
     def run(self, script: str) -> None:
         """Run a shell script on the host."""
-        result = self._host.sh("bash", "-ec", self._functions + script)
+        result = self.namespace.sh("bash", "-ec", self._functions + script)
         assert result.returncode == 0, f"{script}: {result.stdout}{result.stderr}"
 
     def install_ufw(self, directory: Path) -> None:
@@ -74,27 +74,38 @@ class FirewalledHost:
 
     def start_firewalld(self, directory: Path) -> None:
         """Start firewalld, and provide the command `firewall-cmd`. Raises: UnavailableError."""
-        firewalld = Firewalld(directory, ("nsenter", f"--net={self._host.path}"))
+        firewalld = Firewalld(directory, ("nsenter", f"--net={self.namespace.path}"))
         self._stack.enter_context(firewalld.running())
         self._functions += f'firewall-cmd() {{ {shlex.join(firewalld.client)} "$@"; }}\n'
 
-    def reconcile(self) -> None:
-        """Install weavenet's rules with the agent's own functions."""
+    def add_bridge(self, name: str, prefix: str) -> Namespace:
+        """Add a bridge with the address `PREFIX.1`, and return a container on it with `PREFIX.2`."""
+        container = Namespace()
+        self._stack.callback(container.remove)
+        self.run(f"""
+            ip link add {name} up type bridge; ip addr add {prefix}.1/24 dev {name}
+            ip link add master {name} up type veth peer name eth0 netns {container.name}
+            ip -n {container.name} addr add {prefix}.2/24 dev eth0; ip -n {container.name} link set eth0 up
+            ip -n {container.name} route add default via {prefix}.1""")
+        return container
+
+    def reconcile(self, listener: Listener | None = None) -> None:
+        """Install weavenet's rules with the agent's own functions. The default listener is the export."""
         export = Listener("tcp", "", EXPORTED_PORT, ((self._container_ip, CONTAINER_PORT),))
 
         def ensure() -> None:
             bridge_accept.ensure("weave")
             nat.ensure(NatRules("weave", (), (), closed=(self._subnet,)))
             with contextlib.closing(NftablesCache()) as cache:
-                services.ensure(Services((export,)), "weave", cache, StaleUdpFlows())
+                services.ensure(Services((listener or export,)), "weave", cache, StaleUdpFlows())
 
-        self._host.run(ensure)
+        self.namespace.run(ensure)
 
     def findings(self, *, knows_peer: bool) -> list[Finding]:
         """Return what the doctor reports about the firewall."""
         peer = f"[{self._client_ip}]" if self._family == socket.AF_INET6 else self._client_ip
         mesh = Mesh(self._port, (f"{peer}:{self._port}",) if knows_peer else (), needs_inbound=True)
-        return self._host.run(lambda: list(foreign_findings("weave", mesh)))
+        return self.namespace.run(lambda: list(foreign_findings("weave", mesh)))
 
     def passes(self, expected: list[bool]) -> list[bool]:
         """Return whether the control port, the sleeve, VXLAN and the export work. `expected` only sets the timeouts."""
@@ -106,15 +117,15 @@ class FirewalledHost:
         return [error is None for error in errors]
 
     def _control(self, timeout_s: float) -> None:
-        self._connect(self._port, self._host, self._port, timeout_s)
+        self._connect(self._port, self.namespace, self._port, timeout_s)
 
     def _export(self, timeout_s: float) -> None:
-        self._connect(EXPORTED_PORT, self._container, CONTAINER_PORT, timeout_s)
+        self._connect(EXPORTED_PORT, self.container, CONTAINER_PORT, timeout_s)
 
     def _connect(self, port: int, server: Namespace, server_port: int, timeout_s: float) -> None:
         with (
             self._socket(server, socket.SOCK_STREAM, server_port, timeout_s) as listener,
-            self._socket(self._client, socket.SOCK_STREAM, 0, timeout_s) as client,
+            self._socket(self.client, socket.SOCK_STREAM, 0, timeout_s) as client,
         ):
             listener.listen()
             client.connect((self._host_ip, port))
@@ -122,8 +133,8 @@ class FirewalledHost:
 
     def _sleeve(self, timeout_s: float) -> None:
         with (
-            self._socket(self._host, socket.SOCK_DGRAM, self._port, timeout_s) as server,
-            self._socket(self._client, socket.SOCK_DGRAM, 0, timeout_s) as client,
+            self._socket(self.namespace, socket.SOCK_DGRAM, self._port, timeout_s) as server,
+            self._socket(self.client, socket.SOCK_DGRAM, 0, timeout_s) as client,
         ):
             for _ in range(2):
                 client.sendto(b"?", (self._host_ip, self._port))
@@ -131,7 +142,7 @@ class FirewalledHost:
                 client.recv(1)
 
     def _vxlan(self, timeout_s: float) -> None:
-        directions = ((self._client, self._host, self._host_ip), (self._host, self._client, self._client_ip))
+        directions = ((self.client, self.namespace, self._host_ip), (self.namespace, self.client, self._client_ip))
         for source, destination, address in directions:
             with (
                 self._socket(destination, socket.SOCK_DGRAM, self._port + 1, timeout_s) as receiver,
