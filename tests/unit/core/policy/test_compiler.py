@@ -10,7 +10,7 @@ from core.kernel.policy_objects import verdict
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
-from core.types import address_of
+from core.types import address_of, subnet_of
 from tests.unit.core.policy.compiled import TCP, WEB, class_at
 
 
@@ -54,3 +54,23 @@ def test_previous_agents_rules_for_deleted_classes_are_removed() -> None:
     obsolete = earlier.entries.keys() - later.entries.keys()
     assert obsolete
     assert {entry.key for entry in later.take_change().removed} == obsolete
+
+
+@pytest.mark.parametrize("direction", ["ingress", "egress"])
+@pytest.mark.parametrize(
+    ("address", "is_allowed"),
+    [("10.32.0.9", False), ("fe80::1", False), ("febf::1", False), ("::", False), ("2001:db8::1", True)],
+)
+def test_deny_rule_for_all_namespaces_covers_every_address_that_a_container_may_use(
+    direction: str, address: str, is_allowed: bool
+) -> None:
+    rule = {"action": "Deny", "from" if direction == "ingress" else "to": [{"namespaces": {}}]}
+    spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, direction: [rule]}
+    head = {"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy"}
+    tables = Tables((subnet_of("10.32.0.0/12"),))
+    tables.set_policy("p", policy_of({**head, "metadata": {"name": "p"}, "spec": spec}))
+    tables.set_workload(WEB, Workload("default", addresses=(address_of("10.32.0.1"),)), is_local=True)
+    tables.refresh()
+    sets = tables.sets_of(WEB)
+    set_id = sets.into if direction == "ingress" else sets.out_of
+    assert verdict(tables.entries, set_id, class_at(tables, address), TCP, 80) == is_allowed
