@@ -353,12 +353,12 @@ class KernelDriver:
             firewall_drops = self.overlay_firewall_drops()
         except OPERATING_ERRORS as error:
             failure = str(error)
-        translated = _if_readable(lambda: self._programs.translated_connections().count, 0)
+        translated = _if_readable(lambda: self._programs.translated_connections(), 0)
+        established = _if_readable(lambda: self._programs.established_connections(), 0)
         sleeve = self._sleeve
         sleeve_counters, deaths = ({}, 0) if sleeve is None else (sleeve.counters, sleeve.deaths)
-        return Counters(
-            programs, firewall_drops, sleeve_counters, deaths, failure, translated, _if_readable(esp_errors, {})
-        )
+        esp: dict[str, int] = _if_readable(esp_errors, {})
+        return Counters(programs, firewall_drops, sleeve_counters, deaths, failure, translated, esp, established)
 
     @property
     def _port_name(self) -> str:

@@ -28,3 +28,5 @@ class Counters:
     """A gauge of container connections that passed through the host's NAT in the last five minutes."""
     esp: Mapping[str, int] = field(default_factory=dict)
     """Packets dropped by the kernel's IPsec, also that of other programs, by the counter's name in `xfrm_stat`."""
+    established_connections: int = 0
+    """A gauge of the open TCP connections that our eBPF programs track, and that were used in the last five minutes."""

@@ -1,6 +1,6 @@
-"""Sizes the eBPF map `flows` by the host's memory, because the kernel allocates an LRU map in full.
+"""Sizes the eBPF maps of connections by the host's memory, because the kernel allocates an LRU map in full.
 
-Up to the size in `flows.h`, the map holds at least as many connections as the default of `nf_conntrack_max`.
+Up to the size in `conntrack.h`, each holds at least as many connections as the default of `nf_conntrack_max`.
 Source: `nf_conntrack_init_start` in Linux's `net/netfilter/nf_conntrack_core.c`.
 """
 

@@ -9,15 +9,26 @@
 //           └── outside the overlay                                  table `weave-policy`, see `datapath/firewall/egress_policy.py`
 //   remote container ── vxlan_in, tap_in                             checked here
 //
-// `judge` evaluates the policies of every local container whose address is in the packet, so its verdict is the same at
-// each of these points. It records the initiator of the connection in `flows`. Replies are allowed, and so is every
-// packet of a connection that was allowed since the last policy change (`epoch`). A TCP SYN is always evaluated, so no
-// TCP state is needed.
+// Each check has the same steps:
 //
-// The agent writes all maps except `flows` and `refusals`. `core/kernel/policy_objects.py` defines sets and classes.
+//   1. `may_send`, `may_go_on` or `may_receive` finds the parties: the local containers whose addresses are in the packet.
+//      So the verdict is the same at each of these points.
+//   2. `read_packet` parses it (packet.h).
+//   3. One of three functions returns the verdict:
+//        `allows_in_connection`  unicast, which belongs to a connection (conntrack.h)
+//        `allows_untracked`      multicast, broadcast, link-local unicast, and what a container receives for forwarding
+//        `is_forwarded_reply`    the exception from the latter for replies
+//      Only `may_open` reads the rules. A later fragment shares the verdict of the first one (fragments.h).
+//   4. The function of step 1 logs a drop.
+//
+// A connection is allowed if its initiator may open it, and then in both directions. That is evaluated for a NEW
+// connection, for every TCP SYN, and for the first packet after each policy change (`epoch`). No verdict depends on TCP
+// state.
+//
+// The agent writes all maps in this file except `refusals`. `core/kernel/policy_objects.py` defines sets and classes.
 // While `has_policy` is 0, the only cost per packet is reading that flag.
 //
-// Included by weave.bpf.c after flows.h, whose types it uses.
+// Included by weave.bpf.c after host.h and fragments.h, whose types it uses.
 
 #define DOORS_MAX 16384
 #define OWNERS_MAX 16384
@@ -30,17 +41,11 @@
 // if the bit is still set. VOUCHED: the host's conntrack has identified this packet as a reply.
 #define PENDING 0x02000000
 #define VOUCHED 0x04000000
-// In units of `seconds`. A connection that has been idle for longer expires.
-#define TCP_IDLE_MAX 86400
+// In units of `seconds`. A connection other than TCP expires if it has been idle for longer.
 #define IDLE_MAX 180
-#define TCP_FLAGS_AT 13
-#define TCP_SYN_ACK 0x12
-#define TCP_SYN 0x02
 // `passed` in `struct flow`: the epoch in which the connection was allowed, with its initiator in the lowest bits.
 #define END_BITS 2
 #define END_MASK 3
-// A value of `is_alone` in `judge`: the packet is for a container that forwards it, and may be a reply.
-#define UNLESS_REPLY 2
 
 // A container's interface, by host-side ifindex, with its ingress and egress policy sets.
 struct side { __u32 ifindex; __u32 into; __u32 out_of; __u32 tag; };
@@ -172,18 +177,6 @@ static __always_inline int is_allowed(__u32 set, const struct address *other, __
 	return verdict && *verdict;
 }
 
-// Return whether a packet certainly opens a connection: a TCP SYN or an echo request. A fragment that ends before the
-// TCP flags counts as one, because they may follow in the next fragment (RFC 1858, section 3).
-static __always_inline int is_opening(struct __sk_buff *skb, const struct packet *packet)
-{
-	__u8 byte = 0;
-	if (packet->key.protocol == IPPROTO_TCP)
-		return bpf_skb_load_bytes(skb, packet->end + TCP_FLAGS_AT, &byte, 1) < 0 || (byte & TCP_SYN_ACK) == TCP_SYN;
-	if (!is_icmp(packet->key.protocol) || bpf_skb_load_bytes(skb, packet->end, &byte, 1) < 0)
-		return 0;
-	return byte == (packet->key.protocol == IPPROTO_ICMP ? 8 : 128);
-}
-
 // The local containers whose policies apply to a packet, by its addresses. `from` is the source address, or the
 // original one if the host has masqueraded the packet.
 struct parties { struct side sender; struct side receiver; struct address from; __u32 out_of; };
@@ -196,7 +189,7 @@ static __always_inline void find_side(const struct address *address, struct side
 }
 
 // Attribute a packet to the container that sent it to the host's stack, if the stack has masqueraded it.
-static __always_inline void set_caller(struct __sk_buff *skb, struct parties *of, const struct door *by)
+static __always_inline void set_origin(struct __sk_buff *skb, struct parties *of, const struct door *by)
 {
 	of->out_of = of->sender.out_of;
 	if (!by || of->sender.ifindex == by->side.ifindex)
@@ -205,12 +198,140 @@ static __always_inline void set_caller(struct __sk_buff *skb, struct parties *of
 	of->from = skb->protocol == bpf_htons(ETH_P_IP) ? by->ip4 : by->ip6;
 }
 
-// Return the verdict of `judge` for a packet that it cannot evaluate.
-static __always_inline int refuse(const struct talk *talk, __u8 why, int is_only_noted)
+static __always_inline int has_parties(struct __sk_buff *skb, struct parties *of)
 {
-	if (!is_only_noted)
-		note_drop(talk, 0, why);
+	forget_contents(skb, of, offsetof(struct parties, out_of) + sizeof(of->out_of));
+	return (of->sender.ifindex | of->receiver.ifindex | of->out_of) != 0;
+}
+
+// Return whether any policy restricts the direction of a packet.
+static __always_inline int is_restricted(const struct parties *of)
+{
+	return (of->out_of | of->receiver.into) != 0;
+}
+
+// Fill in why a packet that no rule can be evaluated for is dropped, and return that verdict.
+static __always_inline int refuse(const struct talk *talk, __u8 why, struct refusal *refusal)
+{
+	__builtin_memset(refusal, 0, sizeof(*refusal));
+	refusal->caller = talk->from;
+	refusal->called = talk->to;
+	refusal->why = why;
 	return 0;
+}
+
+// Return whether the policies let `initiator` open a packet's connection. If not, `refusal` says why.
+static __always_inline int may_open(const struct packet *packet, const struct talk *talk, const struct parties *of,
+				    __u32 initiator, struct refusal *refusal)
+{
+	int is_reply = initiator != packet->sender;
+	__u32 out_of = is_reply ? of->receiver.out_of : of->out_of;
+	__u32 into = is_reply ? of->sender.into : of->receiver.into;
+	refusal->caller = is_reply ? talk->to : of->from;
+	refusal->called = is_reply ? talk->from : talk->to;
+	refusal->protocol = packet->key.protocol;
+	refusal->port = is_icmp(packet->key.protocol) ? 0 : port_of(&packet->key, other_end(initiator));
+	refusal->set = out_of;
+	refusal->why = BY_EGRESS;
+	if (!is_allowed(out_of, &refusal->called, refusal->protocol, refusal->port))
+		return 0;
+	refusal->set = into;
+	refusal->why = BY_INGRESS;
+	return is_allowed(into, &refusal->caller, refusal->protocol, refusal->port);
+}
+
+// Return the initiator of a connection that was allowed before, or NEITHER if it is NEW or has expired.
+static __always_inline __u32 known_initiator(const struct packet *packet, const struct flow *flow, __u32 now)
+{
+	if (!flow || (packet->key.protocol != IPPROTO_TCP && idle_for(flow, now) > IDLE_MAX))
+		return NEITHER;
+	return flow->passed & END_MASK;
+}
+
+// Return the initiator of a NEW connection. If that is TCP and begins without a SYN, it predates the first policy on
+// this host, and its server is assumed to have the lower port. Trying both ends would let a denied connection survive.
+static __always_inline __u32 guess_initiator(const struct packet *packet)
+{
+	__u32 receiver = other_end(packet->sender);
+	int is_from_lower = bpf_ntohs(port_of(&packet->key, packet->sender)) < bpf_ntohs(port_of(&packet->key, receiver));
+	return packet->key.protocol == IPPROTO_TCP && is_from_lower ? receiver : packet->sender;
+}
+
+static __always_inline int follows_allowed_fragment(const struct packet *packet, __u32 scope)
+{
+	struct flow *record = find_first_fragment(packet, scope);
+	return record && record->passed;
+}
+
+// Record that a packet was allowed. `flow` is the entry of its connection, or 0.
+static __always_inline void commit(const struct packet *packet, struct flow *flow, __u32 passed, __u32 now)
+{
+	if (!flow) {
+		add_flow(packet, NEITHER, passed, now);
+		return;
+	}
+	if (flow->passed != passed) {
+		flow->passed = passed;
+		update_copy(&packet->key, flow);
+	}
+	track(packet, flow, now);
+}
+
+// Return whether a packet is allowed as a part of its connection. If not, `refusal` says why.
+static __always_inline int allows_in_connection(const struct home *host, const struct packet *packet, const struct talk *talk,
+						const struct parties *of, struct refusal *refusal)
+{
+	if (packet->part == LATER_FRAGMENT)
+		return !is_restricted(of) || follows_allowed_fragment(packet, ALL_INTERFACES)
+		       || refuse(talk, NO_CONNECTION, refusal);
+	struct flow *flow = find_flow(&packet->key);
+	__u32 now = seconds(), initiator = known_initiator(packet, flow, now);
+	if (packet->part == QUOTED)
+		return !is_restricted(of) || initiator != NEITHER || refuse(talk, NO_CONNECTION, refusal);
+	if (packet->is_opening)
+		initiator = packet->sender;
+	else if (initiator == NEITHER)
+		initiator = guess_initiator(packet);
+	__u32 passed = host->epoch << END_BITS | initiator;
+	int is_evaluated = !packet->is_opening && flow && flow->passed == passed;
+	if (!is_evaluated && !may_open(packet, talk, of, initiator, refusal))
+		return 0;
+	commit(packet, flow, passed, now);
+	record_first_fragment(packet, ALL_INTERFACES, NEITHER, passed);
+	return 1;
+}
+
+// Return whether a packet is allowed on this interface as if it opened a connection. If not, `refusal` says why. A later
+// fragment without a record is evaluated with port 0.
+static __always_inline int allows_untracked(struct __sk_buff *skb, const struct packet *packet, const struct talk *talk,
+					    const struct parties *of, struct refusal *refusal)
+{
+	if (packet->part == QUOTED)
+		return !is_restricted(of) || refuse(talk, NO_CONNECTION, refusal);
+	if (packet->part == LATER_FRAGMENT && follows_allowed_fragment(packet, skb->ifindex))
+		return 1;
+	if (!may_open(packet, talk, of, packet->sender, refusal))
+		return 0;
+	record_first_fragment(packet, skb->ifindex, NEITHER, packet->sender);
+	return 1;
+}
+
+// Return whether a packet is a reply or an ICMP error in a connection that the receiving container has forwarded.
+static __always_inline int is_forwarded_reply(struct __sk_buff *skb, const struct packet *packet)
+{
+	if (packet->part == LATER_FRAGMENT || packet->is_opening)
+		return 0;
+	struct flow *flow = find_flow(&packet->key);
+	__u32 now = seconds(), initiator = known_initiator(packet, flow, now);
+	if (packet->part == QUOTED)
+		return initiator != NEITHER;
+	if (!flow || initiator != other_end(packet->sender))
+		return 0;
+	// These replies are not evaluated again after a policy change, so they must not keep a connection from expiring.
+	if (packet->key.protocol == IPPROTO_TCP)
+		track(packet, flow, now);
+	record_first_fragment(packet, skb->ifindex, NEITHER, flow->passed);
+	return 1;
 }
 
 // Every IPv6 interface sends router solicitations (to ff02::2) and listener reports (to ff02::16) by itself. Their drops
@@ -221,90 +342,43 @@ static __always_inline int is_autoconfiguration(const struct talk *talk)
 	       && (talk->to.low == (__u64)bpf_htonl(0x02) << 32 || talk->to.low == (__u64)bpf_htonl(0x16) << 32);
 }
 
-// Return whether a packet is allowed. `is_alone` is for packets that get no replies and belong to no connection. With
-// `is_only_noted`, a drop is not logged: the packet is checked again later, or is a flooded copy for another container.
-static __always_inline int judge(struct __sk_buff *skb, const struct home *host, const struct talk *talk,
-				 const struct parties *of, int is_alone, int is_only_noted)
-{
-	struct packet packet = {};
-	if (!(of->sender.ifindex | of->receiver.ifindex | of->out_of))
-		return 1;
-	if (read_packet(skb, &packet) < 0)
-		return refuse(talk, UNREADABLE, is_only_noted);
-	__u32 now = seconds(), first = NEITHER, is_later = packet.part == LATER_FRAGMENT;
-	struct flow *flow = is_alone && is_alone != UNLESS_REPLY ? 0 : bpf_map_lookup_elem(&flows, &packet.key);
-	if (is_later && !is_alone)
-		return (flow && flow->passed && idle_for(flow, now) <= FRAGMENTS_AGE_MAX) || refuse(talk, NO_CONNECTION, is_only_noted);
-	if (flow && idle_for(flow, now) <= (packet.key.protocol == IPPROTO_TCP ? TCP_IDLE_MAX : IDLE_MAX))
-		first = flow->passed & END_MASK;
-	if (packet.part == QUOTED)
-		return first != NEITHER || refuse(talk, NO_CONNECTION, is_only_noted);
-	if (is_alone && first != NEITHER && first != packet.sender && !is_opening(skb, &packet))
-		return 1;
-	__be16 from_port = packet.sender == END_A ? packet.key.ports : packet.key.ports >> 16;
-	__be16 port = packet.sender == END_A ? packet.key.ports >> 16 : packet.key.ports;
-	int is_first = is_alone || is_opening(skb, &packet);
-	if (is_first)
-		first = packet.sender;
-	else if (!first)
-		// The connection predates the first policy on this host. Assume that the server has the lower port.
-		first = packet.key.protocol == IPPROTO_TCP && bpf_ntohs(from_port) < bpf_ntohs(port) ? END_A + END_B - packet.sender
-												     : packet.sender;
-	__u32 passed = host->epoch << END_BITS | first;
-	if (is_first || !flow || flow->passed != passed) {
-		int is_answer = first != packet.sender;
-		__u32 out_of = is_answer ? of->receiver.out_of : of->out_of;
-		__u32 into = is_answer ? of->sender.into : of->receiver.into;
-		struct refusal refusal = { .protocol = packet.key.protocol };
-		refusal.caller = is_answer ? talk->to : of->from;
-		refusal.called = is_answer ? talk->from : talk->to;
-		refusal.port = is_icmp(packet.key.protocol) || is_later ? 0 : is_answer ? from_port : port;
-		if (!is_allowed(out_of, &refusal.called, refusal.protocol, refusal.port)) {
-			refusal.set = out_of;
-		} else if (!is_allowed(into, &refusal.caller, refusal.protocol, refusal.port)) {
-			refusal.set = into;
-			refusal.why = BY_INGRESS;
-		}
-		if (refusal.set) {
-			if (!is_only_noted)
-				note_refusal(&refusal);
-			return 0;
-		}
-		if (is_alone)
-			return 1;
-	}
-	struct flow made = { .seen = now, .passed = passed };
-	if (!flow) {
-		bpf_map_update_elem(&flows, &packet.key, &made, BPF_ANY);
-	} else if (flow->passed != passed || flow->seen != now) {
-		flow->passed = passed;
-		flow->seen = now;
-	}
-	if (packet.part == FIRST_FRAGMENT) {
-		packet.key.ports = packet.id;
-		packet.key.protocol |= IN_FRAGMENTS;
-		bpf_map_update_elem(&flows, &packet.key, &made, BPF_ANY);
-	}
-	return 1;
-}
-
 // Return whether a local container may send a packet. One for the host's stack is allowed, and marked if it needs an
 // egress check there.
 static __always_inline int may_send(struct __sk_buff *skb, const struct home *host, const struct mac *to, const struct talk *talk)
 {
 	struct door *door = door_at(skb->ifindex);
-	int is_to_host = is_for_host(host, to), is_alone = is_group(to) || is_link_scope(&talk->to);
-	if (is_to_host && door && door->side.out_of) {
-		skb->mark |= PENDING;
-		return 1;
-	}
+	int is_to_host = is_for_host(host, to), is_tracked = !is_group(to) && !is_link_scope(&talk->to);
 	struct parties of = { .from = talk->from };
 	if (door)
 		of.sender = door->side;
 	of.out_of = of.sender.out_of;
-	if (!is_alone)
+	if (is_tracked)
 		find_side(&talk->to, &of.receiver);
-	return judge(skb, host, talk, &of, is_alone, is_to_host || is_autoconfiguration(talk)) || is_to_host;
+	if (!has_parties(skb, &of))
+		return 1;
+	int is_deferred = is_to_host && of.out_of;
+	if (is_deferred)
+		skb->mark |= PENDING;
+
+	struct packet packet = {};
+	struct refusal refusal;
+	int is_passed;
+	if (read_packet(skb, &packet) < 0) {
+		is_passed = refuse(talk, UNREADABLE, &refusal);
+	} else if (is_deferred) {
+		track_if_known(&packet);
+		return 1;
+	} else if (is_tracked) {
+		is_passed = allows_in_connection(host, &packet, talk, &of, &refusal);
+	} else {
+		is_passed = allows_untracked(skb, &packet, talk, &of, &refusal);
+	}
+	// A packet for the stack is checked again when it leaves it, with its final destination.
+	if (is_passed || is_to_host)
+		return 1;
+	if (!is_autoconfiguration(talk))
+		note_refusal(&refusal);
+	return 0;
 }
 
 // Return whether a packet may pass from the host's stack to a remote container, or from a remote container to a local
@@ -315,36 +389,62 @@ static __always_inline int may_go_on(struct __sk_buff *skb, const struct home *h
 	struct parties of = { .from = talk->from };
 	find_side(&talk->from, &of.sender);
 	find_side(&talk->to, &of.receiver);
-	set_caller(skb, &of, by);
-	return judge(skb, host, talk, &of, 0, 0);
+	set_origin(skb, &of, by);
+	if (!has_parties(skb, &of))
+		return 1;
+
+	struct packet packet = {};
+	struct refusal refusal;
+	if (read_packet(skb, &packet) < 0)
+		refuse(talk, UNREADABLE, &refusal);
+	else if (allows_in_connection(host, &packet, talk, &of, &refusal))
+		return 1;
+	note_refusal(&refusal);
+	return 0;
+}
+
+// Return whether a packet from the bridge needs no check: the host has vouched for it or sent it, or its receiver has.
+static __always_inline int is_exempt(struct __sk_buff *skb, const struct home *host, const struct mac *from,
+				     const struct door *by)
+{
+	if ((skb->mark & VOUCHED) || (by && by->side.ifindex == skb->ifindex))
+		return 1;
+	// A packet that the host itself originates has a socket and no tag. A bridged packet may also have a socket, but has a
+	// different source MAC address.
+	return !skb->tc_index && skb->sk && is_for_host(host, from);
 }
 
 // Return whether a local container may receive a packet from the bridge, which is either from the host's stack or
 // flooded.
-static __always_inline int may_receive(struct __sk_buff *skb, const struct home *host, const struct talk *talk)
+static __always_inline int may_receive(struct __sk_buff *skb, const struct home *host, const struct mac *to,
+				       const struct mac *from, const struct talk *talk)
 {
 	struct door *door = door_at(skb->ifindex), *by = door_of_tag(tag_of(skb));
-	struct mac to = {}, from = {};
-	if (!door || (skb->mark & VOUCHED) || (by && by->side.ifindex == skb->ifindex))
+	if (!door || is_exempt(skb, host, from, by))
 		return 1;
-	if (read_macs(skb, &to, &from) < 0)
-		return 0;
-	// A packet that the host itself originates has a socket and no tag. A bridged packet may also have a socket, but has a
- // different source MAC address.
-	if (!skb->tc_index && skb->sk && is_for_host(host, &from))
-		return 1;
-	int is_alone = !is_owned_by(skb->ifindex, &talk->to);
+	int is_tracked = is_owned_by(skb->ifindex, &talk->to);
 	struct parties of = { .from = talk->from, .receiver = door->side };
-	if (!is_alone) {
+	if (is_tracked) {
 		find_side(&talk->from, &of.sender);
-		set_caller(skb, &of, by);
+		set_origin(skb, &of, by);
 	}
-	int is_quiet = is_autoconfiguration(talk);
-	if (is_alone && !is_group(&to)) {
-		struct place *place = bpf_map_lookup_elem(&macs, &to);
-		is_quiet = !place || place->peer || place->ifindex != skb->ifindex;
-		if (!is_quiet && is_forwarder(skb->ifindex))
-			is_alone = UNLESS_REPLY;
-	}
-	return judge(skb, host, talk, &of, is_alone, is_quiet);
+	if (!has_parties(skb, &of))
+		return 1;
+
+	struct packet packet = {};
+	struct refusal refusal;
+	int is_passed;
+	if (read_packet(skb, &packet) < 0)
+		is_passed = refuse(talk, UNREADABLE, &refusal);
+	else if (is_tracked)
+		is_passed = allows_in_connection(host, &packet, talk, &of, &refusal);
+	else
+		is_passed = (is_forwarder(skb->ifindex) && is_behind(skb->ifindex, to) && is_forwarded_reply(skb, &packet))
+			    || allows_untracked(skb, &packet, talk, &of, &refusal);
+	if (is_passed)
+		return 1;
+	// A flooded copy of a frame for an unknown MAC address is not worth logging.
+	if (is_tracked || is_behind(skb->ifindex, to) || (is_group(to) && !is_autoconfiguration(talk)))
+		note_refusal(&refusal);
+	return 0;
 }

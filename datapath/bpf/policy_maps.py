@@ -32,7 +32,7 @@ from core.kernel.policy_objects import (
 from core.ordered_set import OrderedSet
 from datapath.bpf import syscall
 
-NAMES = ("home", "flows", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
+NAMES = ("home", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
 """The maps that network policy uses; `home` holds the epoch."""
 KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")

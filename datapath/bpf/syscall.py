@@ -14,13 +14,13 @@ import re
 import resource
 import struct
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 SYSCALL_NUMBERS = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
 """The syscall number of bpf(2) for 64-bit programs, by architecture."""
 
 MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, MAP_NEXT_KEY, PROG_LOAD = 0, 1, 2, 3, 4, 5
-PROG_BY_ID, MAP_BY_ID, OBJECT_INFO, MAP_LOOKUP_BATCH, LINK_CREATE = 13, 14, 15, 24, 28
+PROG_BY_ID, MAP_BY_ID, OBJECT_INFO, MAP_LOOKUP_BATCH, MAP_UPDATE_BATCH, LINK_CREATE = 13, 14, 15, 24, 26, 28
 PROG_TYPE_SCHED_CLS, TCX_INGRESS = 3, 46
 NAME_SIZE = 15
 LOG_SIZE = 1 << 20
@@ -111,6 +111,14 @@ def map_update(map_fd: int, key: bytes, value: bytes) -> None:
     _map_element_call(
         MAP_UPDATE, map_fd, ctypes.create_string_buffer(key, len(key)), ctypes.create_string_buffer(value, len(value))
     )
+
+
+def map_update_all(map_fd: int, entries: Sequence[tuple[bytes, bytes]]) -> None:
+    """Set the values of many keys of a hash map, in this order. Raises: OSError."""
+    keys = ctypes.create_string_buffer(b"".join(key for key, _ in entries))
+    values = ctypes.create_string_buffer(b"".join(value for _, value in entries))
+    buffers = (ctypes.addressof(keys), ctypes.addressof(values))
+    call(MAP_UPDATE_BATCH, struct.pack("<QQQQIIQQ", 0, 0, *buffers, len(entries), map_fd, 0, 0))
 
 
 def map_delete(map_fd: int, key: bytes) -> bool:

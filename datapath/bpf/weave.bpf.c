@@ -35,7 +35,8 @@
 // which no host can have, and two maps translate it. A host may have many addresses, of which a neighbour knows one.
 // The programs learn which from its probes, and send from that address, whichever one the route prefers.
 //
-// See flows.h for the replies of DNAT connections, policy.h for network policy, and arp.h for directed ARP.
+// See conntrack.h for connection tracking, dnat.h for the replies of DNAT connections, policy.h for network policy, and
+// arp.h for directed ARP.
 //
 // Maps outlive the agent, because attached programs hold them. The agent writes `self`, `hops`, `neighbours` and
 // `trees`; the programs learn `macs`. A broadcast is accepted only from this host's parent in the tree of its source,
@@ -227,6 +228,13 @@ static __always_inline void learn(const struct mac *mac, __u32 peer, __u32 ifind
 	struct place place = { .peer = peer, .ifindex = ifindex };
 	if (is_news(mac, peer, ifindex))
 		bpf_map_update_elem(&macs, mac, &place, BPF_ANY);
+}
+
+// Return whether a MAC address was last seen behind a local interface.
+static __always_inline int is_behind(__u32 ifindex, const struct mac *mac)
+{
+	struct place *place = bpf_map_lookup_elem(&macs, mac);
+	return place && !place->peer && place->ifindex == ifindex;
 }
 
 // Return whether a container is spoofing the MAC address of another container or of a host.
@@ -421,7 +429,11 @@ static __always_inline int may_hear(__u32 ifindex, const struct talk *talk, int 
 }
 
 #include "arp.h"
-#include "flows.h"
+#include "host.h"
+#include "packet.h"
+#include "conntrack.h"
+#include "fragments.h"
+#include "dnat.h"
 #include "policy.h"
 
 // Return whether a neighbour's address is the number that stands for an IPv6 address. The kernel drops IPv4 packets
@@ -915,7 +927,10 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	if (read_talk(skb, &talk) < 0 || !may_say(skb->ifindex, &talk))
 		return drop(DROP_SUBNET);
 	struct home *host = my_home();
-	int has_policy = host && host->has_policy;
+	if (!host)
+		return TC_ACT_OK;
+	int has_policy = host->has_policy;
+	forget_contents(skb, &talk, offsetof(struct talk, kind) + sizeof(talk.kind));
 	if (is_stolen(skb->ifindex, &from) || is_name_server(&talk.from) || (has_policy && is_forged(skb, host, &from, &talk)))
 		return drop(DROP_FORGED);
 	if (evades_policy(host, skb->ifindex, &talk))
@@ -923,7 +938,7 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	learn(&from, 0, skb->ifindex);
 	// DNS is exempt from network policy, so these packets must go only to the DNS server, whatever their destination MAC.
  // Replies to the server's ARP probes are recognised by its MAC address alone.
-	if (host && host->names && (is_name_server(&talk.to) || (talk.kind == ABOUT && is_name_servers_mac(&to)))) {
+	if (host->names && (is_name_server(&talk.to) || (talk.kind == ABOUT && is_name_servers_mac(&to)))) {
 		bpf_skb_change_type(skb, PACKET_HOST);
 		return bpf_redirect_peer(host->names, 0);
 	}
@@ -932,11 +947,11 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	if (is_group(&to))
 		return TC_ACT_OK;
 	learn_holder(skb, 0);
-	if (host && is_for_host(host, &to)) {
+	if (is_for_host(host, &to)) {
 		struct door *door = has_policy ? door_at(skb->ifindex) : 0;
 		return enter_stack(skb, host, door ? door->side.tag : ROUTED);
 	}
-	if (host && turn_to_host(skb, host, &talk))
+	if (turn_to_host(skb, host, &talk))
 		return enter_stack(skb, host, 0);
 	struct place *place = bpf_map_lookup_elem(&macs, &to);
 	if (!place)
@@ -977,7 +992,7 @@ SEC("tc/to_container") int to_container(struct __sk_buff *skb)
 	}
 	struct home *host = my_home();
 	if (evades_policy(host, skb->ifindex, &talk)
-	    || (host && host->has_policy && talk.kind == PACKET && !may_receive(skb, host, &talk)))
+	    || (host && host->has_policy && talk.kind == PACKET && !may_receive(skb, host, &to, &from, &talk)))
 		return drop(DROP_POLICY);
 	if (tag_of(skb) && talk.kind == PACKET)
 		follow(skb);

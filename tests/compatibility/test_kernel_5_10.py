@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from datapath.bpf import elf
+from tests.kernel.bpf.verifier_steps import BUDGET
 from tests.support import debian_root, guest
 from tests.support.download_cache import UnavailableError
 
@@ -38,7 +39,11 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Results:
 
 def test_every_ebpf_program_loads_on_kernel_5_10(results: Results) -> None:
     assert results["kernel"].startswith("5.10.")
-    assert results["programs"] == sorted(spec.name for spec in elf.read().programs)
+    assert list(results["programs"]) == [spec.name for spec in elf.read().programs]
+
+
+def test_every_ebpf_program_leaves_the_verifier_a_margin(results: Results) -> None:
+    assert {name: steps for name, steps in results["programs"].items() if steps >= BUDGET} == {}
 
 
 def test_fastdp_connects_two_hosts_before_and_after_a_relaunch(results: Results) -> None:

@@ -6,7 +6,6 @@ writes the results to DIRECTORY/seen.json, which the calling test checks.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import sys
@@ -15,7 +14,7 @@ from pathlib import Path
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
-from datapath.bpf.programs import Programs
+from tests.kernel.bpf.verifier_steps import verifier_steps
 from tests.support.labs import consensus, lab_file
 
 LAB = lab_file(f"wns{os.getpid()}", "AB", launch=consensus(2), containers=("A.a1", "B.b1"))
@@ -35,13 +34,6 @@ def reaches(lab: Lab, address: str) -> bool:
         if lab.run("A.a1", "ping", "-c1", "-W1", address).returncode == 0:
             return True
     return False
-
-
-def programs() -> list[str]:
-    """Load every eBPF program; return their names."""
-    with contextlib.closing(Programs(None)) as loaded:
-        loaded.load_receiver()
-        return sorted(loaded.fds)
 
 
 def run_checks(*, password: str = "") -> dict[str, object]:
@@ -70,7 +62,7 @@ def main() -> None:
     results["plain"] = run_checks()
     results["password"] = run_checks(password="seldom heard, never written")
     # This comes last because it raises the locked-memory limit of this process and of all its later children.
-    results["programs"] = programs()
+    results["programs"] = verifier_steps()
     (out / "seen.json").write_text(json.dumps(results, indent=1))
 
 

@@ -78,6 +78,9 @@ DATAPATH_METRICS = {
     "weave_translated_connections": Definition(
         "Connections between containers translated by this host in the last five minutes."
     ),
+    "weave_established_connections": Definition(
+        "Open TCP connections through services or under policies that were used in the last five minutes."
+    ),
     "weave_sleeve_deaths_total": Definition("Number of unexpected exits of the sleeve process."),
 }
 IPAM_METRICS = {
@@ -221,6 +224,7 @@ def _datapath_samples(counters: Counters) -> Iterator[Sample]:
     ):
         yield from ((name, (label,), count) for label, count in counts.items())
     yield "weave_translated_connections", (), counters.translated_connections
+    yield "weave_established_connections", (), counters.established_connections
     yield "weave_sleeve_deaths_total", (), counters.sleeve_deaths
 
 

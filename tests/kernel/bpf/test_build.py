@@ -1,4 +1,4 @@
-"""Checks that the eBPF object file in the repository was built from the current source."""
+"""Checks that the eBPF object file in the repository was built from the current source, and is easy to verify."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from datapath.bpf import elf
+from tests.kernel.bpf.verifier_steps import BUDGET, verifier_steps
+from tests.support.marks import NEEDS_PRIVILEGES
 
 BUILD = Path(elf.__file__).parent / "build.sh"
 
@@ -18,3 +20,9 @@ def test_ebpf_object_matches_a_fresh_build_of_the_source(tmp_path: Path) -> None
     fresh = tmp_path / "fresh.o"
     subprocess.run([str(BUILD), str(fresh)], check=True)
     assert elf.read(fresh) == elf.read()
+
+
+@NEEDS_PRIVILEGES
+def test_every_program_leaves_this_kernels_verifier_a_margin() -> None:
+    """Linux 5.10 needs far more steps; `tests/compatibility/test_kernel_5_10.py` checks that."""
+    assert {name: steps for name, steps in verifier_steps().items() if steps >= BUDGET} == {}

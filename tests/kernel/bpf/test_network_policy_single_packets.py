@@ -2,31 +2,31 @@
 
 from __future__ import annotations
 
-import ctypes
-import socket
 import struct
 from collections.abc import Iterator
 
 import pytest
 
-from core.kernel.policy_objects import NO_SET, SetId
+from core.kernel.policy_objects import NO_SET
 from datapath.bpf import syscall
 from datapath.bpf.policy_maps import PortPolicy
 from datapath.bpf.programs import Programs
 from datapath.netlink import interfaces
+from tests.kernel.bpf.single_packets import (
+    DENY_ALL,
+    DROPPED,
+    LOOPBACK,
+    MORE_FRAGMENTS,
+    OTHER,
+    OWN,
+    PASSES,
+    TCP,
+    UDP,
+    run,
+)
 from tests.support.marks import NEEDS_PRIVILEGES
 
-PROG_TEST_RUN = 10
-RUN = struct.Struct("<IIIIQQ")
-"""The first fields of `attr.test`: program, return value, and the sizes and addresses of the input and output."""
-PASSES, DROPPED = 0, 2
-LOOPBACK = 1
-"""The interface index that a test packet appears to be on."""
-OWN, OTHER = "10.32.0.2", "10.32.0.9"
-DENY_ALL = SetId(7)
-"""A policy set without rules, which denies all traffic."""
-TCP, UDP = 6, 17
-MORE_FRAGMENTS = 0x2000
+ICMP = 1
 FLOW_KEY_SIZE, FLOW = 40, struct.Struct("<IIII")
 """`struct flow_key`, and `struct flow`, whose second field is when the connection was last used."""
 pytestmark = NEEDS_PRIVILEGES
@@ -43,19 +43,6 @@ def programs(monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
     loaded.close()
 
 
-def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int, int, bytes]) -> int:
-    """Return a program's verdict on an IPv4 packet. `rest` is its protocol, fragment field and payload."""
-    protocol, fragment, payload = rest
-    header = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(payload), 1, fragment, 64, protocol, 0)
-    frame = bytes.fromhex("0200000000020200000000090800") + header + socket.inet_aton(source) + socket.inet_aton(target)
-    data = ctypes.create_string_buffer(frame + payload, len(frame + payload))
-    attr = RUN.pack(programs.fds[name], 0, len(data), 0, ctypes.addressof(data), 0)
-    request = ctypes.create_string_buffer(attr.ljust(80, b"\0"), 80)
-    syscall._call(PROG_TEST_RUN, request)
-    result: int = RUN.unpack_from(request)[1]
-    return result
-
-
 def test_tiny_fragment_without_tcp_flags_is_dropped_by_ingress_policy(programs: Programs) -> None:
     ports_and_number = struct.pack("!HHI", 80, 8000, 1)
     assert run(programs, "to_container", OTHER, OWN, (TCP, MORE_FRAGMENTS, ports_and_number)) == DROPPED
@@ -70,3 +57,32 @@ def test_reply_passes_if_another_cpu_stamped_the_flow_a_second_later(programs: P
     syscall.map_update(flows, key, FLOW.pack(initiator, last_used + 1, passed, zero))
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 999, 8, 0))) == PASSES
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 998, 8, 0))) == DROPPED
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        pytest.param((UDP, 100, bytes(8)), id="fragment that overtakes the first"),
+        pytest.param((ICMP, 0, b"\x03\x04" + bytes(6) + b"\x45" + bytes(27)), id="ICMP error of an unknown connection"),
+    ],
+)
+def test_packet_without_a_connection_is_dropped_only_in_a_restricted_direction(
+    programs: Programs, rest: tuple[int, int, bytes]
+) -> None:
+    assert run(programs, "from_container", OWN, OTHER, rest) == PASSES
+    assert run(programs, "to_container", OTHER, OWN, rest) == DROPPED
+
+
+def test_later_fragments_of_a_denied_multicast_datagram_are_dropped(programs: Programs) -> None:
+    group, first = "239.255.0.1", (UDP, MORE_FRAGMENTS, struct.pack("!HHHH", 999, 7400, 4000, 0))
+    assert run(programs, "to_container", OTHER, group, first) == DROPPED
+    assert run(programs, "to_container", OTHER, group, (UDP, 100, bytes(8))) == DROPPED
+
+
+def test_server_cannot_revive_a_denied_connection_that_predates_the_policy(programs: Programs) -> None:
+    def ack(source_port: int, port: int) -> tuple[int, int, bytes]:
+        return TCP, 0, struct.pack("!HH8xBB6x", source_port, port, 0x50, 0x10)
+
+    for server_port in (5432, 40_000):
+        assert run(programs, "from_container", OWN, OTHER, ack(server_port, 50_000)) == DROPPED
+        assert run(programs, "to_container", OTHER, OWN, ack(50_000, server_port)) == DROPPED

@@ -27,6 +27,7 @@ from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, RANGE, WAIT_S, Wo
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 RANGE_IPV6 = "fd00:32::/64"
@@ -240,13 +241,20 @@ def test_no_masq_local_preserves_an_external_clients_address(world: World) -> No
     assert response == (LOCAL, world.client)
 
 
-def test_doctor_and_metrics_count_translated_connections(world: World) -> None:
+def test_doctor_and_metrics_count_open_connections(world: World) -> None:
+    def established() -> int:
+        return world.a.run(world.a.driver.counters).established_connections
+
     namespace = world.containers[CLIENT]
-    assert world.query(namespace, SERVICES[LOCAL].address, SERVICE_PORT) == (LOCAL, CLIENT)
-    count = world.a.run(world.a.driver.counters).translated_connections
-    assert count
+    before = established()
     case = LaunchSettings("weave", PORT, MTU, 50, (RANGE,), (), has_password=False)
-    findings = run_in(world.a.path, lambda: tuple(kernel_findings(case)))
+    with world.open(namespace, SERVICES[LOCAL].address, SERVICE_PORT) as sock:
+        assert exchange(sock) == (LOCAL, CLIENT)
+        count = established()
+        findings = run_in(world.a.path, lambda: tuple(kernel_findings(case)))
+    assert count == before + 1
+    eventually(lambda: established() == before, "the closed connection no longer counts")
+    assert world.a.run(world.a.driver.counters).translated_connections
     (translated,) = (finding for finding in findings if finding.what == "translated connections")
     assert translated.verdict == OK
     assert translated.result.startswith(f"{count} ")

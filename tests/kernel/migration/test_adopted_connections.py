@@ -7,10 +7,10 @@ import socket
 
 import pytest
 
-from datapath.bpf import syscall, tc_filters, translated_connections
+from datapath.bpf import connection_maps, syscall, tc_filters
 from datapath.bpf.attach import attach_container_programs
+from datapath.bpf.connection_maps import FLOW, FLOWS, KEY
 from datapath.bpf.programs import Programs
-from datapath.bpf.translated_connections import FLOW_SIZE, KEY_SIZE, NAME
 from datapath.migration.adopted_connections import adopt
 from tests.kernel.new_namespace import ETH0, in_new_namespace, run
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -52,11 +52,32 @@ def test_answered_flows_of_pods_are_adopted_before_and_after_their_dnat(
     adopt("eth0", [POD])
     maps = tc_filters.attached_maps(ETH0)
     try:
-        assert sum(len(keys) for keys, _ in syscall.map_batches(maps[NAME], KEY_SIZE, FLOW_SIZE)) == flows * KEY_SIZE
-        assert translated_connections.usage(maps[NAME]).count == translated
+        assert sum(len(keys) for keys, _ in syscall.map_batches(maps[FLOWS], KEY.size, FLOW.size)) == flows * KEY.size
+        assert connection_maps.translated(maps).count == translated
+        assert connection_maps.established(maps).count == 0
     finally:
         for fd in maps.values():
             os.close(fd)
+
+
+@pytest.mark.parametrize(("closed_ends", "protected"), [(0, 1), (1, 1), (2, 0)])
+@in_new_namespace
+def test_only_open_tcp_connections_are_protected_from_eviction(
+    programs: Programs, closed_ends: int, protected: int
+) -> None:
+    run("ip link set lo up")
+    run("nft table ip kube { chain out { type filter hook output priority 0; ct state new accept; }; }")
+    attach_container_programs(ETH0, programs.fds)
+    with (
+        socket.create_server((SERVER, 80)) as listener,
+        socket.create_connection((SERVER, 80), TIMEOUT_S, (POD, 0)) as client,
+        listener.accept()[0] as server,
+    ):
+        for sender, receiver in ((client, server), (server, client))[:closed_ends]:
+            sender.shutdown(socket.SHUT_WR)
+            assert receiver.recv(1) == b""
+        adopt("eth0", [POD])
+    assert programs.established_connections() == protected
 
 
 @in_new_namespace

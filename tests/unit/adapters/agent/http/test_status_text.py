@@ -150,7 +150,9 @@ def test_drop_counters_appear_by_reason_in_report_and_metrics() -> None:
     assert 'weave_guard_drops_total{hook="input"} 2' in lines
     assert 'weave_sleeve_events_total{what="datagrams not authentic"} 7' in lines
     assert "weave_sleeve_deaths_total 1" in lines
-    metric_lines = Metrics().text(snapshot(), (), Counters(translated_connections=5)).decode().splitlines()
+    counters = Counters(translated_connections=5, established_connections=3)
+    metric_lines = Metrics().text(snapshot(), (), counters).decode().splitlines()
+    assert "weave_established_connections 3" in metric_lines
     assert "weave_translated_connections 5" in metric_lines
 
 

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
+// Connection tracking, for dnat.h and policy.h. It stores what they have decided about a connection, and decides nothing
+// about a packet itself.
+//
+// Every connection has an entry in the LRU map `flows`, from which any new one can evict it. An ESTABLISHED TCP
+// connection therefore also has a copy in `established`, from which `find_flow` restores it. Only other ESTABLISHED
+// connections compete for that map. There are no timers. The TCP state decides whether the copy exists, and nothing
+// else, so sequence numbers need no check.
+//
+// The entry is copied rather than moved, because agents before 0.13 know only `flows`, and reuse it after a downgrade.
+// `connection_maps.py` has the same layouts.
+//
+// Source: Linux's nf_conntrack_proto_tcp.c, reduced to whether a connection is open.
+//
+// Included by weave.bpf.c after packet.h, whose types it uses.
+
+#define FLOWS_MAX 131072
+
+// The state of one end of a TCP connection, which only its own segments change.
+enum end_state { NEW, OPEN, CLOSING, RESET };
+// ON_OTHER is a packet without any of these flags, such as an ICMP error.
+enum segment { ON_SYN, ON_SYN_ACK, ON_ACK, ON_FIN, ON_RST, ON_OTHER };
+
+// The next state of an end, by the segment that it sends. An end leaves CLOSING when its ports are reused, and RESET
+// also if the RST was not its own. The loader supports no constant arrays, so the table is packed into one number.
+#define CELL(state, segment) (16 * (state) + 2 * (segment))
+#define ROW(state, syn, syn_ack, ack, fin, rst) \
+	((__u64)(syn | syn_ack << 2 | ack << 4 | fin << 6 | rst << 8 | state << 10) << CELL(state, 0))
+#define TRANSITIONS ( \
+	/*  state     SYN    SYN-ACK  ACK       FIN       RST */ \
+	ROW(NEW,      NEW,   OPEN,    OPEN,     CLOSING,  RESET) | \
+	ROW(OPEN,     OPEN,  OPEN,    OPEN,     CLOSING,  RESET) | \
+	ROW(CLOSING,  NEW,   OPEN,    CLOSING,  CLOSING,  RESET) | \
+	ROW(RESET,    NEW,   OPEN,    OPEN,     CLOSING,  RESET))
+// The states of both ends give that of the connection:
+//
+//   CLOSED       either end is RESET, or both are CLOSING     the copy is deleted
+//   ESTABLISHED  otherwise, if neither end is NEW             the copy is written
+
+// `caller` belongs to dnat.h and `passed` to policy.h; each is 0 until that file sets it. `seen` is when the connection
+// was last used. Each end has its own byte of state, because two CPUs may write them at once.
+struct flow { __u32 caller; __u32 seen; __u32 passed; __u8 state_a; __u8 state_b; __u16 zero; };
+
+MAP(flows, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, FLOWS_MAX, 0);
+MAP(established, BPF_MAP_TYPE_LRU_HASH, struct flow_key, struct flow, FLOWS_MAX, 0);
+
+// The time in units of 2^30 ns, a little more than a second.
+static __always_inline __u32 seconds(void)
+{
+	return bpf_ktime_get_ns() >> 30;
+}
+
+// Return how long a connection has been idle. This is -1 if another CPU has just recorded a later second.
+static __always_inline int idle_for(const struct flow *flow, __u32 now)
+{
+	return now - flow->seen;
+}
+
+static __always_inline int is_closed(const volatile struct flow *flow)
+{
+	__u8 a = flow->state_a, b = flow->state_b;
+	return a == RESET || b == RESET || (a == CLOSING && b == CLOSING);
+}
+
+static __always_inline int is_established(const struct flow *flow)
+{
+	return flow->state_a != NEW && flow->state_b != NEW && !is_closed(flow);
+}
+
+static __always_inline __u32 segment_of(__u16 flags)
+{
+	if (flags & TCP_RST)
+		return ON_RST;
+	if (flags & TCP_SYN)
+		return flags & TCP_ACK ? ON_SYN_ACK : ON_SYN;
+	if (!(flags & TCP_ACK))
+		return ON_OTHER;
+	return flags & TCP_FIN ? ON_FIN : ON_ACK;
+}
+
+static __always_inline __u8 next_state(__u8 state, const struct packet *packet)
+{
+	return TRANSITIONS >> CELL(state & 3, segment_of(packet->tcp_flags)) & 3;
+}
+
+// Add a connection at its first packet, unless another CPU has just done so.
+static __always_inline void add_flow(const struct packet *packet, __u32 caller, __u32 passed, __u32 now)
+{
+	struct flow flow = { .caller = caller, .seen = now, .passed = passed };
+	if (packet->sender == END_A)
+		flow.state_a = next_state(NEW, packet);
+	else
+		flow.state_b = next_state(NEW, packet);
+	bpf_map_update_elem(&flows, &packet->key, &flow, BPF_NOEXIST);
+}
+
+// Return a connection's entry, or 0 if the connection is unknown.
+static __always_inline struct flow *find_flow(const struct flow_key *key)
+{
+	struct flow *flow = bpf_map_lookup_elem(&flows, key);
+	if (flow || key->protocol != IPPROTO_TCP)
+		return flow;
+	struct flow *copy = bpf_map_lookup_elem(&established, key);
+	if (!copy)
+		return 0;
+	bpf_map_update_elem(&flows, key, copy, BPF_NOEXIST);
+	return bpf_map_lookup_elem(&flows, key);
+}
+
+// Write or delete the copy of an entry. Call this after every change of one.
+static __always_inline void update_copy(const struct flow_key *key, const struct flow *flow)
+{
+	if (is_established(flow))
+		bpf_map_update_elem(&established, key, flow, BPF_ANY);
+	// This is no `else`: another CPU may have closed the connection, and deleted the copy before this one wrote it.
+	if (is_closed(flow))
+		bpf_map_delete_elem(&established, key);
+}
+
+// Record the time and the TCP flags of a packet that passes. A second call for the same packet changes nothing.
+static __always_inline void track(const struct packet *packet, struct flow *flow, __u32 now)
+{
+	__u8 *state = packet->sender == END_A ? &flow->state_a : &flow->state_b;
+	__u8 next = next_state(*state, packet);
+	if (*state == next && flow->seen == now)
+		return;
+	*state = next;
+	flow->seen = now;
+	update_copy(&packet->key, flow);
+}
+
+// Track a TCP segment that no policy is evaluated for here, so that its connection is seen in both directions.
+static __always_inline void track_if_known(const struct packet *packet)
+{
+	struct flow *flow = packet->tcp_flags ? find_flow(&packet->key) : 0;
+	if (flow)
+		track(packet, flow, seconds());
+}

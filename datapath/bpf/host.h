@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
+// The host's IP stack as a part of the overlay: its bridge and MAC address, and the tags of frames that pass through it.
+//
+// Included by weave.bpf.c, whose types it uses.
+
+// The tc_index of a frame that a local container has sent to the host's stack, until it leaves the stack again. The tag
+// survives NAT, forwarding and bridging, and no other program uses it. It also survives the path to another host that
+// shares the kernel, as in kind, so it is valid only together with `FOLLOWED`: the kernel clears marks on that path.
+#define ROUTED 0x7767
+// Containers with policies have tags of their own below this one.
+#define TAGS_MAX 0x7000
+// The mark bit of these packets, which means that the tag was set on this host. It also tells nftables rules that this
+// host will see the replies; see `datapath/firewall/nat.py`.
+#define FOLLOWED 0x01000000
+
+// Per-host state. The agent writes the bridge's ifindex and MAC address, and `names`, the ifindex of the DNS server's
+// port. `has_flows` is set once the host has translated a connection between containers; until then, packets skip the
+// lookup in `flows`. `has_policy` and `epoch` are for policy.h. An upgraded agent reuses a map only if its size is
+// unchanged.
+struct home { __u32 bridge; __u32 has_flows; struct mac mac; __u32 has_policy; __u32 epoch; __u32 names; __u32 zero; };
+
+MAP(home, BPF_MAP_TYPE_ARRAY, __u32, struct home, 1, 0);
+
+static __always_inline struct home *my_home(void)
+{
+	__u32 zero = 0;
+	return bpf_map_lookup_elem(&home, &zero);
+}
+
+static __always_inline int is_for_host(const struct home *host, const struct mac *to)
+{
+	int differs = 0;
+	for (int i = 0; i < ETH_ALEN; i++)
+		differs |= host->mac.octets[i] ^ to->octets[i];
+	return host->bridge && !differs;
+}
+
+// Return the tag of a frame that comes from a local container through the host's stack; 0 for all others.
+static __always_inline __u32 tag_of(const struct __sk_buff *skb)
+{
+	__u32 tag = skb->mark & FOLLOWED ? skb->tc_index : 0;
+	return tag == ROUTED || tag < TAGS_MAX ? tag : 0;
+}
+
+// Redirect a frame for the host to its stack, bypassing the bridge. With `bridge-nf-call-iptables`, the bridge would
+// forward translated packets itself, and would not send them back out of the port on which they arrived.
+static __always_inline int enter_stack(struct __sk_buff *skb, const struct home *host, __u32 tag)
+{
+	if (tag)
+		skb->mark |= FOLLOWED;
+	skb->tc_index = tag;
+	return bpf_redirect(host->bridge, BPF_F_INGRESS);
+}
