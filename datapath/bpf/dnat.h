@@ -70,5 +70,5 @@ static __always_inline int is_answer(struct __sk_buff *skb)
 static __always_inline int turn_to_host(struct __sk_buff *skb, const struct home *host, const struct talk *talk)
 {
 	return host->has_flows && talk->kind == PACKET && is_answer(skb)
-	       && bpf_skb_store_bytes(skb, 0, host->mac.octets, ETH_ALEN, 0) == 0;
+	       && bpf_skb_store_bytes(skb, 0, host->mac, ETH_ALEN, 0) == 0;
 }

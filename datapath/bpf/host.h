@@ -7,6 +7,8 @@
 // survives NAT, forwarding and bridging, and no other program uses it. It also survives the path to another host that
 // shares the kernel, as in kind, so it is valid only together with `FOLLOWED`: the kernel clears marks on that path.
 #define ROUTED 0x7767
+// The tc_index of any other frame that a program has redirected to the stack.
+#define REDIRECTED 0x7768
 // Containers with policies have tags of their own below this one.
 #define TAGS_MAX 0x7000
 // The mark bit of these packets, which means that the tag was set on this host. It also tells nftables rules that this
@@ -16,8 +18,12 @@
 // Per-host state. The agent writes the bridge's ifindex and MAC address, and `names`, the ifindex of the DNS server's
 // port. `has_flows` is set once the host has translated a connection between containers; until then, packets skip the
 // lookup in `flows`. `has_policy` and `epoch` are for policy.h. An upgraded agent reuses a map only if its size is
-// unchanged.
-struct home { __u32 bridge; __u32 has_flows; struct mac mac; __u32 has_policy; __u32 epoch; __u32 names; __u32 zero; };
+// unchanged. `has_bridge_hooks` enables `from_host` and `to_host`. Agents before 0.13 cannot detach those, but they clear
+// this field, as padding, before they attach their own programs.
+struct home {
+	__u32 bridge; __u32 has_flows; __u8 mac[ETH_ALEN]; __u16 has_bridge_hooks; __u32 has_policy; __u32 epoch; __u32 names;
+	__u32 zero;
+};
 
 MAP(home, BPF_MAP_TYPE_ARRAY, __u32, struct home, 1, 0);
 
@@ -31,7 +37,7 @@ static __always_inline int is_for_host(const struct home *host, const struct mac
 {
 	int differs = 0;
 	for (int i = 0; i < ETH_ALEN; i++)
-		differs |= host->mac.octets[i] ^ to->octets[i];
+		differs |= host->mac[i] ^ to->octets[i];
 	return host->bridge && !differs;
 }
 
@@ -48,6 +54,6 @@ static __always_inline int enter_stack(struct __sk_buff *skb, const struct home 
 {
 	if (tag)
 		skb->mark |= FOLLOWED;
-	skb->tc_index = tag;
+	skb->tc_index = tag ?: REDIRECTED;
 	return bpf_redirect(host->bridge, BPF_F_INGRESS);
 }

@@ -64,6 +64,13 @@ def has_filters(ifindex: int) -> bool:
     return bool(_filters(ifindex, INGRESS))
 
 
+def has_other_filters(ifindex: int, parent: int, name: str) -> bool:
+    """Return whether a hook has any filter but our program of this name, in any version. Raises: OSError."""
+    # Each priority has a message without a handle, which is followed by its filters.
+    filters = [body for body in _filters(ifindex, parent) if TCMSG.unpack_from(body)[2]]
+    return any((ours := _ours(body[TCMSG.size :])) is None or ours.name != name for body in filters)
+
+
 def attached_maps(ifindex: int) -> dict[str, int]:
     """Return descriptors of the maps of all our programs on an interface, by name; the caller closes them. Raises:
     OSError."""

@@ -8,7 +8,7 @@
 //
 //   via | source | target     outermost first, 12 bits each; the bits above via and source contain the TTL, 4 and 2 bits
 //
-// "via" is the neighbour that the frame goes to or has come from. Nine programs share the maps:
+// "via" is the neighbour that the frame goes to or has come from. Eleven programs share the maps:
 //
 //   vxlan_out       egress of the VXLAN device: frames that the bridge sends to other hosts
 //   vxlan_in        ingress of the VXLAN device: deliver the frame locally, relay it, or both
@@ -16,6 +16,8 @@
 //   underlay_in     ingress of an underlay device: VXLAN that bypasses the VXLAN device, see underlay.h
 //   from_container  ingress of the host side of a container's veth pair: known unicast bypasses the bridge
 //   to_container    egress of the same interface: frames that the bridge sends to a container
+//   from_host       egress of the bridge: the host's unicast for known remote addresses bypasses the bridge
+//   to_host         ingress of the bridge: follows an address that has moved to one of its ports
 //   from_names      ingress of the DNS server's port, see `datapath/devices/dns_port.py`
 //   to_gateway      egress of the migration gateway's port, see `datapath/devices/gateway_link.py`
 //   from_gateway    ingress of the same port
@@ -237,12 +239,25 @@ static __always_inline int is_behind(__u32 ifindex, const struct mac *mac)
 	return place && !place->peer && place->ifindex == ifindex;
 }
 
-// Return whether a container is spoofing the MAC address of another container or of a host.
-static __always_inline int is_stolen(__u32 ifindex, const struct mac *from)
+static __always_inline __u64 number_of(const struct mac *mac)
 {
-	__u64 *own = bpf_map_lookup_elem(&own_macs, &ifindex), sent;
-	__builtin_memcpy(&sent, from, sizeof(sent));
-	return own && *own != sent && bpf_map_lookup_elem(&taken_macs, from);
+	__u64 number;
+	__builtin_memcpy(&number, mac, sizeof(number));
+	return number;
+}
+
+// Return whether a MAC address is the one with which an interface was attached.
+static __always_inline int is_own(__u32 ifindex, const struct mac *mac)
+{
+	__u64 *own = bpf_map_lookup_elem(&own_macs, &ifindex);
+	return own && *own == number_of(mac);
+}
+
+// Return whether a MAC address belongs to a host, or to another container than the one with this interface.
+static __always_inline int is_reserved_for_another(__u32 ifindex, const struct mac *mac)
+{
+	__u64 *own = bpf_map_lookup_elem(&own_macs, &ifindex);
+	return own && *own != number_of(mac) && bpf_map_lookup_elem(&taken_macs, mac);
 }
 
 // A frame has arrived on a port of the local bridge, such as a link to a LAN, so its sender is no longer on another
@@ -931,7 +946,7 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 		return TC_ACT_OK;
 	int has_policy = host->has_policy;
 	forget_contents(skb, &talk, offsetof(struct talk, kind) + sizeof(talk.kind));
-	if (is_stolen(skb->ifindex, &from) || is_name_server(&talk.from) || (has_policy && is_forged(skb, host, &from, &talk)))
+	if (is_reserved_for_another(skb->ifindex, &from) || is_name_server(&talk.from) || (has_policy && is_forged(skb, host, &from, &talk)))
 		return drop(DROP_FORGED);
 	if (evades_policy(host, skb->ifindex, &talk))
 		return drop(DROP_POLICY);
@@ -978,11 +993,25 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	return set_key(skb, me->id | peer << ID_BITS, hop->ip, TTL) < 0 ? drop(DROP_KEY) : send_by_vxlan(skb, me);
 }
 
+// Return whether a unicast address is known not to be behind a container's interface. Most frames bypass the bridge, so it
+// forgets addresses that are in use, and floods the frames for them that it does get. Only unknown addresses need that.
+static __always_inline int is_elsewhere(__u32 ifindex, const struct mac *to)
+{
+	if (is_own(ifindex, to))
+		return 0;
+	struct place *place = bpf_map_lookup_elem(&macs, to);
+	return (place && (place->peer || place->ifindex != ifindex)) || is_reserved_for_another(ifindex, to);
+}
+
 SEC("tc/to_container") int to_container(struct __sk_buff *skb)
 {
 	struct talk talk = {};
 	struct mac to = {}, from = {};
-	if (read_macs(skb, &to, &from) < 0 || read_talk(skb, &talk) < 0 || !may_hear(skb->ifindex, &talk, is_group(&to)))
+	if (read_macs(skb, &to, &from) < 0)
+		return drop(DROP_SUBNET);
+	if (!is_group(&to) && is_elsewhere(skb->ifindex, &to))
+		return TC_ACT_SHOT;
+	if (read_talk(skb, &talk) < 0 || !may_hear(skb->ifindex, &talk, is_group(&to)))
 		return drop(DROP_SUBNET);
 	struct self *me = who_am_i();
 	if (me && skb->ingress_ifindex != me->vxlan) {
@@ -997,6 +1026,29 @@ SEC("tc/to_container") int to_container(struct __sk_buff *skb)
 	if (tag_of(skb) && talk.kind == PACKET)
 		follow(skb);
 	return TC_ACT_OK;
+}
+
+// The replies of remote containers bypass the bridge, which would therefore flood the host's frames to every port.
+SEC("tc/from_host") int from_host(struct __sk_buff *skb)
+{
+	struct mac to = {}, from = {};
+	struct self *me = who_am_i();
+	struct home *host = my_home();
+	if (!me || !host || !host->has_bridge_hooks || read_macs(skb, &to, &from) < 0)
+		return TC_ACT_UNSPEC;
+	struct place *place = bpf_map_lookup_elem(&macs, &to);
+	return place && place->peer ? bpf_redirect(me->vxlan, 0) : TC_ACT_UNSPEC;
+}
+
+// A frame for the host without a tc_index comes from a port without programs, such as a link to a LAN. Its sender may have
+// moved there, and `from_host` must not send the reply to its previous host.
+SEC("tc/to_host") int to_host(struct __sk_buff *skb)
+{
+	struct mac to = {}, from = {};
+	struct home *host = skb->tc_index ? 0 : my_home();
+	if (host && host->has_bridge_hooks && read_macs(skb, &to, &from) == 0 && is_for_host(host, &to))
+		unlearn(&from);
+	return TC_ACT_UNSPEC;
 }
 
 // Redirect DNS responses straight into the container. Only ARP requests and neighbour solicitations use the bridge.

@@ -13,7 +13,7 @@ from core.kernel.objects import Bridge, VxlanPort
 from datapath.bpf import tc_filters
 from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs
-from datapath.devices import ipv6
+from datapath.devices import bridge_hooks, ipv6
 from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
 from datapath.netlink.interfaces import Interface, find, find_by_index, find_created
@@ -71,6 +71,8 @@ def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None
     if link.master and programs.bridge() != link.master:
         return None
     master = find_by_index(link.master) if link.master else None
+    if master is not None and not bridge_hooks.is_intact(master, programs):
+        return None
     return VxlanPort(link.name, vxlan_port(link), link.mtu, "" if master is None else master.name)
 
 
@@ -97,6 +99,7 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
         changes.set_link(index, master=bridge.index)
     if not link.is_up:
         changes.set_link(index, state="up")
+    bridge_hooks.ensure(bridge, programs)
 
 
 def create_overlay(name: str, port: int) -> None:

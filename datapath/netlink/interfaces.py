@@ -22,7 +22,7 @@ from datapath.netlink.client import attribute, attributes, value_of
 
 IFINFOMSG = struct.Struct("=BxHiII")
 """`struct ifinfomsg`: family, device type, index, flags, change mask."""
-IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINK, IFLA_MASTER = 1, 3, 4, 5, 10
+IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINK, IFLA_QDISC, IFLA_MASTER = 1, 3, 4, 5, 6, 10
 IFLA_TXQLEN, IFLA_LINKINFO, IFLA_IFALIAS, IFLA_EXT_MASK = 13, 18, 20, 29
 IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_INFO_SLAVE_DATA, IFLA_BRPORT_STATE = 1, 2, 5, 1
 RTEXT_FILTER_SKIP_STATS = 1 << 3
@@ -74,6 +74,8 @@ class Interface:
     """The STP state (`BR_STATE_*`); None if it is not a bridge port."""
     settings: Mapping[int, bytes]
     """Kind-specific attributes (IFLA_INFO_DATA), by type."""
+    qdisc: str
+    """The kind of its root qdisc, such as `noqueue`."""
 
     @property
     def is_up(self) -> bool:
@@ -300,6 +302,7 @@ def parse(body: bytes) -> Interface:
         queue=_number(values.get(IFLA_TXQLEN)),
         port_state=state[0] if state else None,
         settings=attributes(info.get(IFLA_INFO_DATA, b"")),
+        qdisc=_text(values.get(IFLA_QDISC)),
     )
 
 
