@@ -277,6 +277,16 @@ static __always_inline void commit(const struct packet *packet, struct flow *flo
 	track(packet, flow, now);
 }
 
+// Track a packet whose verdict is left to the table `weave-policy`, so that the replies of a TCP connection still pass once
+// that table is gone. Its initiator is recorded without an epoch, so the next check here evaluates it.
+static __always_inline void track_deferred(const struct packet *packet)
+{
+	if (packet->is_opening && packet->key.protocol == IPPROTO_TCP)
+		commit(packet, find_flow(&packet->key), packet->sender, seconds());
+	else
+		track_if_known(packet);
+}
+
 // Return whether a packet is allowed as a part of its connection. If not, `refusal` says why.
 static __always_inline int allows_in_connection(const struct home *host, const struct packet *packet, const struct talk *talk,
 						const struct parties *of, struct refusal *refusal)
@@ -366,7 +376,7 @@ static __always_inline int may_send(struct __sk_buff *skb, const struct home *ho
 	if (read_packet(skb, &packet) < 0) {
 		is_passed = refuse(talk, UNREADABLE, &refusal);
 	} else if (is_deferred) {
-		track_if_known(&packet);
+		track_deferred(&packet);
 		return 1;
 	} else if (is_tracked) {
 		is_passed = allows_in_connection(host, &packet, talk, &of, &refusal);
@@ -403,11 +413,11 @@ static __always_inline int may_go_on(struct __sk_buff *skb, const struct home *h
 	return 0;
 }
 
-// Return whether a packet from the bridge needs no check: the host has vouched for it or sent it, or its receiver has.
+// Return whether a packet from the bridge needs no check: the host or its own receiver has sent it.
 static __always_inline int is_exempt(struct __sk_buff *skb, const struct home *host, const struct mac *from,
 				     const struct door *by)
 {
-	if ((skb->mark & VOUCHED) || (by && by->side.ifindex == skb->ifindex))
+	if (by && by->side.ifindex == skb->ifindex)
 		return 1;
 	// A packet that the host itself originates has a socket and no tag. A bridged packet may also have a socket, but has a
 	// different source MAC address.
@@ -434,13 +444,17 @@ static __always_inline int may_receive(struct __sk_buff *skb, const struct home 
 	struct packet packet = {};
 	struct refusal refusal;
 	int is_passed;
-	if (read_packet(skb, &packet) < 0)
+	if (read_packet(skb, &packet) < 0) {
 		is_passed = refuse(talk, UNREADABLE, &refusal);
-	else if (is_tracked)
+	} else if (skb->mark & VOUCHED) {
+		track_if_known(&packet);
+		return 1;
+	} else if (is_tracked) {
 		is_passed = allows_in_connection(host, &packet, talk, &of, &refusal);
-	else
+	} else {
 		is_passed = (is_forwarder(skb->ifindex) && is_behind(skb->ifindex, to) && is_forwarded_reply(skb, &packet))
 			    || allows_untracked(skb, &packet, talk, &of, &refusal);
+	}
 	if (is_passed)
 		return 1;
 	// A flooded copy of a frame for an unknown MAC address is not worth logging.

@@ -136,7 +136,16 @@ class PolicyWorld(World):
         classes = tuple(
             AddressClass(convert(ip), ClassId(int(ip[-1]))) for ip in self.containers for convert in (str, ipv6_of)
         )
-        wanted: dict[object, PolicyEntry] = {item.key: item for item in (*entries, *classes)}
+        self.enforce_tables(sets, (*entries, *classes), outside or {})
+
+    def enforce_tables(
+        self,
+        sets: Mapping[str, tuple[int, int]],
+        entries: Iterable[PolicyEntry],
+        outside: Mapping[int, tuple[EgressRule, ...]],
+    ) -> None:
+        """Like `enforce`, but `entries` include the classes of the containers."""
+        wanted: dict[object, PolicyEntry] = {item.key: item for item in entries}
         for host, before in self.tables.items():
             removed = tuple(item for key, item in before.items() if key not in wanted)
             self.apply(host, PolicyChange(tuple(wanted.values()), ()))
@@ -145,7 +154,7 @@ class PolicyWorld(World):
                     self.apply(host, self.port(address, *sets.get(address, (NO_SET, NO_SET))))
             self.apply(host, PolicyChange((), removed))
             self.tables[host] = wanted
-            self._set_egress_firewall(host, sets, outside or {})
+            self._set_egress_firewall(host, sets, outside)
 
     def _set_egress_firewall(
         self, host: Host, sets: Mapping[str, tuple[int, int]], outside: Mapping[int, tuple[EgressRule, ...]]
