@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measures the kernel's CPU time per packet. One pinned thread sends and receives, so all work is charged to it.
 //
-//   cost NETNS_FROM NETNS_TO ADDRESS udp|pingpong|tcp COUNT
+//   cost NETNS_FROM NETNS_TO ADDRESS udp|pingpong|tcp|connect COUNT [SERVICE]
 //
-// Prints nanoseconds of thread CPU time per datagram, round trip or KiB. COUNT is datagrams, round trips or MiB.
+// Prints nanoseconds of thread CPU time per datagram, round trip, KiB or short connection. COUNT is datagrams, round trips,
+// MiB or connections. The client connects to SERVICE if that is given, which its host must translate to ADDRESS.
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <errno.h>
@@ -104,16 +105,38 @@ static double stream(int from, int to, long mib)
 	return (now() - begin) / (total >> 10);
 }
 
+// Each connection carries one request and its response, and the server closes it. This thread is in the client's namespace.
+static double connections(int listener, const struct sockaddr_in *at, long count)
+{
+	char data[SMALL] = { 0 };
+	double begin = now();
+	for (long i = 0; i < count; i++) {
+		int client = socket(AF_INET, SOCK_STREAM, 0);
+		if (client < 0 || connect(client, (const void *)at, sizeof(*at)) < 0)
+			fail("connect");
+		int server = accept(listener, 0, 0);
+		if (server < 0 || send(client, data, SMALL, 0) < 0)
+			fail("request");
+		receive(server);
+		if (send(server, data, SMALL, 0) < 0)
+			fail("response");
+		close(server);
+		receive(client);
+		close(client);
+	}
+	return (now() - begin) / count;
+}
+
 int main(int argc, char **argv)
 {
-	if (argc != 6)
+	if (argc != 6 && argc != 7)
 		return 2;
 	cpu_set_t one;
 	CPU_ZERO(&one);
 	CPU_SET(sysconf(_SC_NPROCESSORS_ONLN) - 1, &one);
 	if (sched_setaffinity(0, sizeof(one), &one) < 0)
 		fail("sched_setaffinity");
-	int is_tcp = !strcmp(argv[4], "tcp");
+	int is_short = !strcmp(argv[4], "connect"), is_tcp = is_short || !strcmp(argv[4], "tcp");
 	struct sockaddr_in at = { .sin_family = AF_INET, .sin_port = htons(PORT) }, back;
 	socklen_t size = sizeof(back);
 	inet_pton(AF_INET, argv[3], &at.sin_addr);
@@ -125,6 +148,12 @@ int main(int argc, char **argv)
 	if (bind(to, (void *)&at, sizeof(at)) < 0 || (is_tcp && listen(to, 1) < 0))
 		fail("bind");
 	int from = socket_in(argv[1], is_tcp ? SOCK_STREAM : SOCK_DGRAM);
+	if (argc == 7)
+		inet_pton(AF_INET, argv[6], &at.sin_addr);
+	if (is_short) {
+		printf("%.1f\n", connections(to, &at, atol(argv[5])));
+		return 0;
+	}
 	if (is_tcp)
 		setsockopt(from, IPPROTO_TCP, 13 /* TCP_CONGESTION */, "cubic", 5);
 	if (connect(from, (void *)&at, sizeof(at)) < 0)

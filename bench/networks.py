@@ -101,7 +101,7 @@ def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
             labs = {name: stack.enter_context(_lab(name)) for name in LABS}
             paths = [
                 _native(),
-                _vxlan(),
+                vxlan_network(),
                 network_of(labs["ours"], "ours", "B"),
                 network_of(labs["ours"], "two hops", "C"),
             ]
@@ -140,7 +140,8 @@ def _native() -> Network:
     return between("native", "n", hosts)
 
 
-def _vxlan() -> Network:
+def vxlan_network() -> Network:
+    """Create two hosts that are joined by plain VXLAN in a bridge. `remove_hosts` removes them."""
     hosts = pair("v")
     for index, host in enumerate(hosts):
         sh("ip", "-n", host, "addr", "add", f"198.19.0.{index + 1}/24", "dev", "up0")

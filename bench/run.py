@@ -52,6 +52,7 @@ from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
 from bench.peers import peers
 from bench.policies import policies_figures
+from bench.services import services_figures
 from bench.size import IS_SMALLEST, sized
 from bench.small_host import small_host_figures
 from bench.stream import stream_figures
@@ -89,6 +90,8 @@ def main() -> int:
             agent = measure_agent(lab)
         print("Network policy", flush=True)
         agent.update(policies_figures(Path(directory)))
+        print("Services", flush=True)
+        agent.update(services_figures(Path(directory)))
     print("Transport stream", flush=True)
     agent.update(stream_figures())
     print("Memory and disk writes", flush=True)

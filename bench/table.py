@@ -22,6 +22,7 @@ from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
 from bench.page import page_line
 from bench.policies import policies_lines
+from bench.services import services_lines
 from bench.small_host import small_host_lines
 from bench.stream import stream_line
 
@@ -81,6 +82,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         discovery_line(agent),
         *multicast_lines(agent),
         *policies_lines(agent),
+        *services_lines(agent),
         health_line(agent),
         page_line(agent),
     ]
