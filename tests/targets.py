@@ -132,6 +132,7 @@ TARGETS = {
         # Floods, large networks and many seeds.
         "tests/kernel/agents/test_host_turnover.py",
         "tests/kernel/sleeve/test_hostile_datagrams.py",
+        "tests/kubernetes/test_idle_connections.py",
         "tests/sim/test_conflicting_rings.py",
         "tests/sim/test_gossip.py",
         "tests/sim/test_message_text.py",

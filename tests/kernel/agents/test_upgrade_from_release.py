@@ -280,3 +280,59 @@ def test_a_small_map_of_flows_is_kept_until_a_downgrade_which_ordinary_connectio
         assert flow_capacity(lab, "A") == FLOWS_MAX
         assert_is_open(*connection)
     assert lab.run("B.b", "ping", "-c1", "-W1", client_address).returncode == 1
+
+
+def overflow_flows_of_a(lab: Lab, address: str) -> None:
+    """Send three times as many UDP flows from `a` as its host tracks. Each has two datagrams, as a lookup has."""
+    ports = range(1, flow_capacity(lab, "A") + 1)
+    for _ in range(3):
+        with run_in(str(lab.namespace("A", "a").path), lambda: socket.socket(type=socket.SOCK_DGRAM)) as client:
+            for port in sorted((*ports, *ports)):
+                client.sendto(b"?", (address, port))
+
+
+def host_a_pings_without_flooding(lab: Lab, address: str) -> bool:
+    """Return whether large pings get replies, and none was flooded."""
+    # The VNI of a flooded frame has a source but no target; that of a probe has neither.
+    flooded = "udp dport 6784 @th,96,12 == 0 @th,108,12 != 0 ip length > 1000"
+    chain = f"type filter hook input priority -300; {flooded} counter;"
+    run(lab, "B", "nft", f"table ip floods {{ chain in {{ {chain} }}; }}")
+    has_replied = lab.run("A", "ping", "-c3", "-i0.1", "-W1", "-s1100", address).returncode == 0
+    counters = run(lab, "B", "nft", "list", "table", "ip", "floods")
+    run(lab, "B", "nft", "delete", "table", "ip", "floods")
+    return has_replied and "packets 0 " in counters
+
+
+def bridge_programs(lab: Lab) -> str:
+    return run(lab, "A", "tc", "filter", "show", "dev", "weave", "egress")
+
+
+@pytest.mark.parametrize("old_weave", [VERSION_0_12_0], indirect=True)
+def test_idle_connection_is_protected_by_an_upgrade_and_survives_going_back(
+    lab: Lab, old_weave: str, tmp_path: Path
+) -> None:
+    address = start_network(lab, old_weave, "fastdp", tmp_path)
+    allow_only_replies_from_b(lab, old_weave, address, tmp_path)
+    with open_connection(lab, address, HIGH_PORT) as connection:
+        upgrade(lab, "A", "fastdp", tmp_path)
+        eventually(lambda: "from_host" in bridge_programs(lab), "the new programs")
+        overflow_flows_of_a(lab, address)
+        assert_is_open(*connection)
+        downgrade(lab, "A", old_weave, tmp_path)
+        assert_is_open(*connection)
+
+
+@pytest.mark.parametrize("old_weave", [VERSION_0_12_0], indirect=True)
+def test_programs_that_a_downgrade_leaves_on_the_bridge_do_no_harm(lab: Lab, old_weave: str, tmp_path: Path) -> None:
+    address = start_network(lab, "weave", "fastdp", tmp_path)
+    run(lab, "A", "weave", "expose")
+    downgrade(lab, "A", old_weave, tmp_path)
+    assert "from_host" in bridge_programs(lab)
+    eventually(lambda: host_a_pings_without_flooding(lab, address), "unicast from the host")
+    # The old agent then creates new maps, while the programs on the bridge still hold those of the deleted device.
+    run(lab, "A", old_weave, "stop")
+    run(lab, "A", "ip", "link", "del", "vxlan-6784")
+    run(lab, "A", old_weave, "launch", "--docker-api=", "--resolv-conf=/dev/null", "--resume")
+    eventually(lambda: host_a_pings_without_flooding(lab, address), "unicast from the host")
+    run(lab, "A", old_weave, "reset", "--force")
+    assert lab.run("A", "ip", "link", "show", "weave").returncode == 1
