@@ -7,13 +7,13 @@
 // survives NAT, forwarding and bridging, and no other program uses it. It also survives the path to another host that
 // shares the kernel, as in kind, so it is valid only together with `FOLLOWED`: the kernel clears marks on that path.
 #define ROUTED 0x7767
-// The tc_index of any other frame that a program has redirected to the stack.
-#define REDIRECTED 0x7768
 // Containers with policies have tags of their own below this one.
 #define TAGS_MAX 0x7000
 // The mark bit of these packets, which means that the tag was set on this host. It also tells nftables rules that this
 // host will see the replies; see `datapath/firewall/nat.py`.
 #define FOLLOWED 0x01000000
+// The tc_index of any other frame that a program has redirected to the stack.
+#define REDIRECTED 0x7768
 
 // Per-host state. The agent writes the bridge's ifindex and MAC address, and `names`, the ifindex of the DNS server's
 // port. `has_flows` is set once the host has translated a connection between containers; until then, packets skip the

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from collections.abc import Iterator
 
 import pytest
 
+from core.health.diagnostic import OK, WARNING
 from core.kernel.policy_objects import NO_SET
 from datapath.bpf import connection_maps, syscall
 from datapath.bpf.connection_maps import ESTABLISHED, FLOW, FLOWS, KEY
 from datapath.bpf.policy_maps import PortPolicy
 from datapath.bpf.programs import Programs
+from datapath.checks.diagnostics import LaunchSettings, kernel_findings
 from datapath.netlink import interfaces
 from tests.kernel.bpf.single_packets import DENY_ALL, DROPPED, LOOPBACK, OTHER, OWN, TCP, UDP, run
 from tests.kernel.bpf.small_connection_maps import CAPACITY, small_connection_maps
+from tests.kernel.datapath_world import MTU, PORT, Host, devices
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -59,10 +63,10 @@ def copies(programs: Programs) -> int:
     return sum(len(keys) for keys, _ in batches) // KEY.size
 
 
-def age_only_entry(programs: Programs, name: str, seconds: int) -> None:
-    ((key, value),) = syscall.map_batches(programs._maps[name], KEY.size, FLOW.size)
+def age_only_flow(programs: Programs, seconds: int) -> None:
+    ((key, value),) = syscall.map_batches(programs._maps[FLOWS], KEY.size, FLOW.size)
     caller, seen, *rest = FLOW.unpack(value)
-    syscall.map_update(programs._maps[name], key, FLOW.pack(caller, (seen - seconds) % 2**32, *rest))
+    syscall.map_update(programs._maps[FLOWS], key, FLOW.pack(caller, (seen - seconds) % 2**32, *rest))
 
 
 @pytest.mark.parametrize(
@@ -122,13 +126,13 @@ def test_restored_connection_obeys_a_new_policy(programs: Programs) -> None:
 
 def test_tcp_connection_may_be_idle_for_a_month(programs: Programs) -> None:
     assert send(programs, OPEN)
-    age_only_entry(programs, FLOWS, 30 * DAY)
+    age_only_flow(programs, 30 * DAY)
     assert send(programs, "<A")
 
 
 def test_idle_udp_connection_expires(programs: Programs) -> None:
     assert send(programs, ">U <U")
-    age_only_entry(programs, FLOWS, 200)
+    age_only_flow(programs, 200)
     assert not send(programs, "<U")
 
 
@@ -149,3 +153,28 @@ def test_entries_without_tcp_state_are_protected_but_not_counted(programs: Progr
     assert programs.established_connections() == 1
     assert send(programs, "<FA >FA")
     assert copies(programs) == 0
+
+
+def test_doctor_warns_of_many_recently_used_open_connections_but_not_of_a_full_map(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def verdict() -> str:
+        settings = LaunchSettings("weave", PORT, MTU, 50, ("10.32.0.0/12",), (), has_password=False)
+        findings = host.run(lambda: tuple(kernel_findings(settings)))
+        return next(finding.verdict for finding in findings if finding.what == "translated connections")
+
+    with small_connection_maps(), contextlib.ExitStack() as stack:
+        host = Host(1)
+        stack.callback(host.remove)
+        host.create(*devices(host.number))
+        programs = host.driver._programs
+        programs.policy.set_port(LOOPBACK, PortPolicy(DENY_ALL, NO_SET, (OWN,)))
+        churn(programs, CLOSED)
+        assert verdict() == OK
+        # With more, eviction would free a batch of entries, which is a large part of so small a map.
+        for number in range(int(0.85 * CAPACITY)):
+            send(programs, OPEN, 30_000 + number)
+        assert verdict() == WARNING
+        later = connection_maps.now() + 400
+        monkeypatch.setattr(connection_maps, "now", lambda: later)
+        assert verdict() == OK
