@@ -63,9 +63,10 @@ def settings_problem_of(settings: InterfaceRecord | None) -> str:
 
 
 def with_link_settings(pair: ContainerVeth, record: InterfaceRecord) -> ContainerVeth:
-    """Return a veth pair with the configured MTU and bandwidth limits."""
+    """Return a veth pair with the configured MTU, bandwidth limits and owner."""
     mtu = min(record.mtu, pair.mtu) if record.mtu >= MTU_MIN else pair.mtu
-    return replace(pair, mtu=mtu, limits=record.limits if are_limits(record.limits) else ())
+    limits = record.limits if are_limits(record.limits) else ()
+    return replace(pair, mtu=mtu, limits=limits, is_runtime_owned=record.is_runtime_owned)
 
 
 class InterfaceSettings:
@@ -83,15 +84,16 @@ class InterfaceSettings:
             self._context.write(put(interface_key(event.container, event.ifname), event.settings))
 
     def adopt(self, attachment: AttachmentId, objects: Iterable[KernelObject]) -> None:
-        """Save the routes and limits that the kernel has for an orphaned interface."""
-        routes, limits = list[str](), tuple[int, ...]()
+        """Save the routes, limits and owner that the kernel has for an orphaned interface."""
+        routes, limits, is_runtime_owned = list[str](), tuple[int, ...](), False
         for item in objects:
             if isinstance(item, ContainerRoute) and item.gateway:
                 routes.append(f"{item.destination} {item.gateway}")
             elif isinstance(item, ContainerVeth):
-                limits = item.limits
-        if routes or limits:
-            self._context.write(put(interface_key(*attachment), InterfaceRecord("", tuple(routes), 0, limits)))
+                limits, is_runtime_owned = item.limits, item.is_runtime_owned
+        if routes or limits or is_runtime_owned:
+            record = InterfaceRecord("", tuple(routes), 0, limits, is_runtime_owned)
+            self._context.write(put(interface_key(*attachment), record))
 
     def forget(self, attachment: AttachmentId) -> None:
         """Delete an interface's settings."""

@@ -334,6 +334,9 @@ class ContainerVeth:
     """The subnets to which it belongs."""
     limits: tuple[int, ...] = ()
     """The container's ingress rate and burst, then its egress rate and burst, in bits; empty if unlimited."""
+    is_runtime_owned: bool = field(default=False, compare=False)
+    """The container side is configured once, and then belongs to the container runtime: it is observed as it was
+    configured, whatever others have changed since. This lasts as long as the pair."""
 
     stage = Stage.ENDPOINT
 

@@ -51,6 +51,7 @@ from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of
 from sim.world.packet_filter import PacketFilter
 from sim.world.packets import Branch, EndpointId, Exit, PacketTrace, Place, Plug, Tables
+from sim.world.runtime_owned import InnerObject, RuntimeOwnedEnd
 
 RETRY_MS = 100
 LOAD_BYTES = 1 << 20
@@ -77,6 +78,8 @@ class FakeKernel:
         """The addresses of foreign machines on the bridge, and the virtual time at which each appeared."""
         self.policy: dict[EntryKey, PolicyEntry] = {}
         """The network policy maps."""
+        self.runtime_owned: dict[EndpointId, RuntimeOwnedEnd] = {}
+        """The container ends that belong to their runtimes."""
         self._objects: dict[Key, KernelObject] = {}
         self._former: dict[PeerName, Tunnel] = {}
         self.answered: OrderedSet[str] = OrderedSet()
@@ -198,6 +201,9 @@ class FakeKernel:
         `is_held` is False if no agent is running. Deleting the VXLAN device then also destroys the maps of its
         programs.
         """
+        if isinstance(item, InnerObject) and (end := self.runtime_owned.get((item.container, item.ifname))):
+            end.delete(item)
+            return
         self._tables = None
         endpoint = attachment_of(item)
         if endpoint is not None:
@@ -277,6 +283,10 @@ class FakeKernel:
             return Refused(f"{item.name} exists and is not our overlay device", "remove or rename it")
         if isinstance(item, ContainerVeth | LibnetworkVeth):
             self._ensure_pair(item, present)
+        if isinstance(item, ContainerVeth):
+            item = self._with_owner(item)
+        if isinstance(item, InnerObject) and (end := self.runtime_owned.get((item.container, item.ifname))):
+            end.create(item)
         if isinstance(item, Tunnel) and isinstance(present, Tunnel) and item.session != present.session:
             is_proved = present.session in self.answered
             self._former[item.peer] = present if is_proved else self._former.get(item.peer, present)
@@ -298,7 +308,24 @@ class FakeKernel:
         self._last_interface += 1
         self._interfaces[item.key] = self._last_interface
 
+    def _with_owner(self, pair: ContainerVeth) -> ContainerVeth:
+        """Hand the container end over or update it, if it is its runtime's; return the pair as it is observed."""
+        endpoint = (pair.container, pair.ifname)
+        if pair.is_runtime_owned:
+            self.runtime_owned.setdefault(endpoint, RuntimeOwnedEnd(pair.ifname, pair.mac, pair.mtu, pair.mtu))
+        if endpoint not in self.runtime_owned:
+            return pair
+        self.runtime_owned[endpoint].update_link(pair)
+        return replace(pair, is_runtime_owned=True)
+
     def _remove(self, item: KernelObject) -> OpResult:
+        is_applied = item.key in self._objects
+        if (
+            is_applied
+            and isinstance(item, InnerObject)
+            and (end := self.runtime_owned.get((item.container, item.ifname)))
+        ):
+            end.withdraw(item)
         if isinstance(item, ContainerVeth | LibnetworkVeth):
             # A redirect to the deleted interface would drop the frame.
             gone = self._interfaces.get(item.key, 0)
@@ -313,6 +340,8 @@ class FakeKernel:
             return False
         if isinstance(present, Tunnel):
             self._former.pop(present.peer, None)
+        if isinstance(present, ContainerVeth):
+            self.runtime_owned.pop((present.container, present.ifname), None)
         self._interfaces.pop(key, None)
         self._without_program.discard(key)
         self._off_bridge.discard(key)

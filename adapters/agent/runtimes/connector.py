@@ -75,7 +75,7 @@ class Connector:
             multicast_route=False,
             names=requested.names,
             mac=requested.mac,
-            settings=InterfaceRecord(network, texts, requested.mtu, requested.limits),
+            settings=InterfaceRecord(network, texts, requested.mtu, requested.limits, requested.is_runtime_owned),
             # Looked up last: earlier label changes are included, and later ones find the request.
             workload=None if find_workload is None else await find_workload(),
         )

@@ -52,6 +52,7 @@ from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.settings import Settings
 from core.health.problems import Problem
 from core.replica import Replica
+from datapath.checks import cni_result
 from datapath.devices import host_addresses
 from datapath.driver import KernelDriver
 from datapath.firewall import dns_relay
@@ -118,7 +119,7 @@ def user_facing_parts(
         PolicyRoutes(status, commands, kernel),
         ContainerFindings(status),
         PluginQueries(replica, status),
-        CniPlugin(containers, requests.submit, connector, node, write_log),
+        CniPlugin(containers, requests.submit, connector, node, write_log, find_missing=cni_result.missing),
         NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), dns_server),
         WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings)),
         *others,

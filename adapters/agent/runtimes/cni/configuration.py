@@ -50,6 +50,8 @@ class RequestedInterface:
     """The DNS settings to return in the result."""
     names: tuple[str, ...] = ()
     """The DNS names to register for the container."""
+    is_runtime_owned: bool = False
+    """The runtime and its other plugins may change the interface afterwards."""
 
 
 def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInterface:
@@ -92,6 +94,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
         mtu=mtu,
         limits=_limits(part(runtime, "bandwidth")),
         dns=_dns_settings(part(runtime, "dns")) or part(config, "dns"),
+        is_runtime_owned=True,
     )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -40,9 +40,12 @@ from core.effects import Refusal
 from core.events import CommandReceived, Prime, SetWorkload
 from core.kernel.plan import AttachmentId
 from core.log_level import LogLevel, WriteLog
+from core.types import address_of, address_text, cidr_of
 
 STATUS_TIMEOUT_S = 2.0
 """How long STATUS waits for the initial IPAM consensus. Once that is reached, STATUS responds immediately."""
+FindMissing = Callable[[str, str, Sequence[str], Sequence[tuple[str, str]]], tuple[str, ...]]
+"""See `datapath.checks.cni_result.missing`."""
 
 
 class Pods(Protocol):
@@ -56,7 +59,14 @@ class CniPlugin(AgentPart):
     """The agent's side of the CNI plugin."""
 
     def __init__(
-        self, state: AttachmentReader, submit: SubmitRequest, connector: Connector, pods: Pods | None, log: WriteLog
+        self,
+        state: AttachmentReader,
+        submit: SubmitRequest,
+        connector: Connector,
+        pods: Pods | None,
+        log: WriteLog,
+        *,
+        find_missing: FindMissing,
     ) -> None:
         """`pods` is set only on a Kubernetes node."""
         self._state = state
@@ -64,6 +74,7 @@ class CniPlugin(AgentPart):
         self._connector = connector
         self._pods = pods
         self._log = log
+        self._find_missing = find_missing
 
     def routes(self) -> Iterable[Route]:
         """Return the route to which the plugin binary posts."""
@@ -128,7 +139,7 @@ class CniPlugin(AgentPart):
 
     async def _check(self, call: Call) -> None:
         attachment, netns = (call.container, call.ifname), call.netns
-        previous_addresses = tuple(_addresses_in(call.config.get("prevResult"), call.ifname, netns))
+        previous_addresses, previous_routes = _expected_by(call.config.get("prevResult"), call.ifname, netns)
         async with self._connector.turns.at(*attachment):
             record = self._state.attachment(attachment)
             if record is None or record.netns != netns:
@@ -140,7 +151,15 @@ class CniPlugin(AgentPart):
                 raise CniError(
                     DIFFERS, f"{call.ifname} of {call.container} has {' '.join(record.addresses)}, not {missing[0]}"
                 )
-            difference = await self._state.lacks(attachment)
+            try:
+                difference = await self._state.lacks(attachment)
+                absent = await asyncio.to_thread(
+                    self._find_missing, netns, call.ifname, previous_addresses, previous_routes
+                )
+            except OSError as error:
+                raise CniError(TRY_AGAIN, f"cannot read {call.ifname} of {call.container}: {error}") from error
+        if absent and not difference:
+            raise CniError(DIFFERS, f"{call.container} lacks {', '.join(absent)}; remove and add it again")
         if difference:
             raise CniError(
                 DIFFERS,
@@ -191,17 +210,24 @@ def _valid(call: Call) -> Iterator[AttachmentId]:
         raise CniError(BAD_CONFIGURATION, f"{name} must be a list of objects with containerID and ifname") from error
 
 
-def _addresses_in(result: object, ifname: str, netns: str) -> Iterator[str]:
-    """Yield the addresses that `prevResult` assigns to an interface. Raises: CniError."""
+def _expected_by(result: object, ifname: str, netns: str) -> tuple[list[str], list[tuple[str, str]]]:
+    """Return the addresses that `prevResult` assigns to an interface, and all its routes. Raises: CniError."""
     try:
         assert isinstance(result, dict)
-        interfaces = result.get("interfaces") or ()
+        interfaces, addresses = result.get("interfaces") or (), []
         for item in result.get("ips") or ():
             interface = interfaces[item["interface"]] if "interface" in item else {}
             if (interface.get("name"), interface.get("sandbox")) == (ifname, netns):
-                yield str(item["address"])
-    except (AssertionError, AttributeError, IndexError, KeyError, TypeError) as error:
+                addresses.append(str(cidr_of(str(item["address"]))))
+        return addresses, [_route_of(item) for item in result.get("routes") or ()]
+    except (AssertionError, AttributeError, IndexError, KeyError, TypeError, ValueError) as error:
         raise CniError(BAD_CONFIGURATION, "prevResult is missing or is not a result of ADD") from error
+
+
+def _route_of(item: dict[str, Any]) -> tuple[str, str]:
+    """Return destination and gateway of a route in a result, in their normal form. Raises: ValueError."""
+    gateway = address_text(address_of(str(item["gw"]))) if item.get("gw") else ""
+    return str(cidr_of(str(item["dst"])).subnet), gateway
 
 
 _COMMANDS: dict[str, Callable[[CniPlugin, Call], Awaitable[dict[str, Any] | None]]] = {

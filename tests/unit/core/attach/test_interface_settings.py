@@ -8,11 +8,11 @@ import pytest
 
 from core.attach.interface_settings import ROUTES_MAX
 from core.effects import Ok, Refusal
-from core.events import AttachRequested, DetachRequested
+from core.events import AttachRequested, DetachRequested, KernelDumped
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord
 from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS, TIMER
-from core.kernel.objects import ContainerRoute, ContainerVeth
+from core.kernel.objects import ContainerAddress, ContainerRoute, ContainerVeth
 from core.types import RequestId
 from tests.unit.core.attach.attaching_host import NETNS, Host
 from tests.unit.core.playbook import ME
@@ -40,6 +40,17 @@ def test_attach_applies_the_requested_routes_and_mtu() -> None:
     assert ContainerRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in objects
     assert [item.mtu for item in objects if isinstance(item, ContainerVeth)] == [1300]
     assert saved_settings(host) == SETTINGS
+
+
+@pytest.mark.parametrize("is_runtime_owned", [False, True])
+def test_deleted_address_is_restored_unless_the_interface_belongs_to_its_runtime(is_runtime_owned: bool) -> None:
+    host = Host()
+    send_request(host, replace(ATTACH, settings=replace(SETTINGS, is_runtime_owned=is_runtime_owned)))
+    host.kernel.lose(next(item for item in host.kernel.observe() if isinstance(item, ContainerAddress)))
+    host.ops.clear()
+    host.process(host.book.happens(KernelDumped(host.kernel.observe())))
+    assert bool(host.ops) != is_runtime_owned
+    assert [item.is_up for item in host.book.replica.interfaces.describe()] == [True]
 
 
 def test_requested_mtu_is_capped_at_the_network_mtu() -> None:

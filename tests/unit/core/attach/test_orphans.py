@@ -126,6 +126,16 @@ def test_adopted_orphan_keeps_its_routes_and_bandwidth_limits() -> None:
     assert not record.multicast_route
 
 
+def test_adopted_orphan_still_belongs_to_its_runtime() -> None:
+    harness, (pair, *rest) = Harness(), interface("a", "10.32.0.1/12")
+    assert isinstance(pair, ContainerVeth)
+    harness.dumped((replace(pair, is_runtime_owned=True), *rest))
+    harness.orphans.facts_changed()
+    harness.complete_claim("stray/a/ethwe")
+    settings = harness.context.facts.get(ME, interface_key("a", "ethwe"), InterfaceRecord)
+    assert settings == InterfaceRecord("", (), 0, (), is_runtime_owned=True)
+
+
 def test_an_orphan_whose_address_belongs_to_another_host_is_removed_and_logged() -> None:
     harness = Harness()
     harness.dumped(interface("a", "10.32.0.1/12"))

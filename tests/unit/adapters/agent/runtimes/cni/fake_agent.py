@@ -32,7 +32,8 @@ class Agent:
         self.is_stuck = False
         self.routed: tuple[str, ...] = ()
         self.connector = connector.Connector(self, self.submit, self.events.append)  # type: ignore[arg-type]  # a fake
-        self.plugin = CniPlugin(self, self.submit, self.connector, self if knows_pods else None, print)  # type: ignore[arg-type]
+        pods = self if knows_pods else None
+        self.plugin = CniPlugin(self, self.submit, self.connector, pods, print, find_missing=lambda *_: ())  # type: ignore[arg-type]
 
     async def submit(self, make_event: Callable[[RequestId], Event]) -> Ok | Refusal:
         event = make_event(RequestId(1))

@@ -21,7 +21,9 @@ def requested(config: dict[str, Any] | None = None, arguments: str = "") -> Requ
 
 
 def test_default_weave_net_config_requests_no_specific_settings() -> None:
-    assert requested({"type": "weave-net", "hairpinMode": True}) == RequestedInterface((), "", None, "", 0, (), {})
+    assert requested({"type": "weave-net", "hairpinMode": True}) == RequestedInterface(
+        (), "", None, "", 0, (), {}, is_runtime_owned=True
+    )
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,200 @@
+"""Leaves the container end of a veth pair to its container runtime, once the agent has configured it.
+
+After a CNI ADD, runtimes and chained plugins rename the interface, change its MAC address and MTU, and take its
+addresses and routes away. `container_interfaces` therefore treats such a pair by these rules:
+
+- It is observed as the agent has configured it (`applied_settings`), and not as it is now. The reconciler thus sees no
+  difference to repair, and nothing that a container does reaches the agent's records.
+- Each object is recorded after it was created, so an interrupted setup is completed.
+- When the desired state changes, the container end follows only where it still has what the agent has set. An object
+  that is missing when it is withdrawn is recorded as `TAKEN`, and is never created again.
+
+The container end is found by its index, whatever its name. If it has left the namespace, only the records change.
+"""
+
+from __future__ import annotations
+
+import errno
+import functools
+import ipaddress
+import socket
+import struct
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import TypeVar
+
+from core.kernel.ifnames_and_macs import host_ifname
+from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRoute, ContainerVeth
+from datapath.devices import applied_settings, ipv6
+from datapath.devices.applied_settings import AppliedSettings, Record
+from datapath.devices.bandwidth_limits import set_limits
+from datapath.netlink import changes, client, interfaces
+from datapath.netlink.interfaces import Interface
+from datapath.netns import has_ended, run_in
+
+MAC, MTU, LIMITS, ADDRESS, UP, ROUTE = "mac", "mtu", "limits", "address", "up", "route"
+"""The kinds of records. A pair belongs to its runtime if it has a `MAC` record."""
+LEAVING, TAKEN = "leaving", "taken"
+"""Records about an object that the agent is withdrawing, and about one that the runtime had removed before."""
+RTM_GETNEIGH, NDA_LLADDR, NDA_MASTER = 30, 2, 9
+NDMSG = struct.Struct("=B3xi4x")
+"""`struct ndmsg`: family, index. Source: linux/neighbour.h."""
+
+InnerObject = ContainerAddress | ContainerLinkUp | ContainerRoute
+T = TypeVar("T", bound=InnerObject)
+
+
+def hand_over(link: Interface, pair: ContainerVeth) -> None:
+    """Record that a new pair belongs to its runtime, given its host end. Raises: OSError."""
+    try:
+        AppliedSettings(link, []).add((MTU, str(pair.mtu)), *_limit_records(pair), (MAC, pair.mac))
+    except OSError as error:
+        # Without alternative names, the pair is repaired like any other.
+        if error.errno != errno.EOPNOTSUPP:
+            raise
+
+
+def mac_of(applied: AppliedSettings) -> str:
+    """Return the MAC address with which a runtime's pair was created; empty for any other pair."""
+    return next((mac for (mac,) in applied.values(MAC)), "")
+
+
+def limits_of(applied: AppliedSettings) -> tuple[int, ...]:
+    """Return the bandwidth limits that were applied."""
+    return tuple(int(number) for numbers in applied.values(LIMITS) for number in numbers)
+
+
+def objects_of(applied: AppliedSettings, container: str, ifname: str, netns: str) -> Iterator[InnerObject]:
+    """Yield the objects that were applied."""
+    for (cidr,) in applied.values(ADDRESS):
+        yield ContainerAddress(container, ifname, netns, cidr)
+    if (UP,) in applied.records:
+        yield ContainerLinkUp(container, ifname, netns)
+    for destination, gateway in applied.values(ROUTE):
+        yield ContainerRoute(container, ifname, netns, destination, gateway)
+
+
+def update_link(applied: AppliedSettings, wanted: ContainerVeth) -> None:
+    """Apply a new MTU, unless the runtime has set its own, and new bandwidth limits. Raises: OSError."""
+    old_mtus, mtu = [(MTU, *values) for values in applied.values(MTU)], (MTU, str(wanted.mtu))
+    if old_mtus == [mtu] and limits_of(applied) == wanted.limits:
+        return
+    inner = _container_end(applied.link, wanted.netns)
+    if inner is not None and (MTU, str(inner.mtu)) in old_mtus:
+        # Both values are recorded meanwhile, so that an interrupted change does not look like the runtime's.
+        applied.add(mtu)
+        run_in(wanted.netns, lambda: _set_mtu(inner, wanted.mtu))
+        applied.discard(*(record for record in old_mtus if record != mtu))
+    if limits_of(applied) != wanted.limits:
+        applied.discard(*((LIMITS, *values) for values in applied.values(LIMITS)))
+        if inner is not None:
+            run_in(wanted.netns, lambda: set_limits(inner.name, wanted.limits))
+        applied.add(*_limit_records(wanted))
+
+
+def creating(create: Callable[[T], bool]) -> Callable[[T], bool]:
+    """Make a function that creates an object on a container end follow this module's rules."""
+
+    @functools.wraps(create)
+    def create_once(item: T) -> bool:
+        applied = applied_settings.read(host_ifname(item.container, item.ifname))
+        if applied is None or not mac_of(applied):
+            return create(item)
+        if _record(item) in applied.records:
+            return False
+        inner = _container_end(applied.link, item.netns)
+        if inner is not None and not _is_taken(item, applied, inner):
+            create(replace(item, ifname=inner.name))
+        applied.add(_record(item))
+        return True
+
+    return create_once
+
+
+def removing(remove: Callable[[T], bool]) -> Callable[[T], bool]:
+    """Make a function that removes an object from a container end follow this module's rules."""
+
+    @functools.wraps(remove)
+    def withdraw(item: T) -> bool:
+        applied = applied_settings.read(host_ifname(item.container, item.ifname))
+        if applied is None or not mac_of(applied):
+            return remove(item)
+        if _record(item) not in applied.records:
+            return False
+        leaving = (LEAVING, *_identity(item))
+        inner = None if has_ended(item.netns) else _container_end(applied.link, item.netns)
+        if inner is not None and run_in(item.netns, lambda: _has(inner, item)):
+            applied.add(leaving)
+            remove(replace(item, ifname=inner.name))
+        elif leaving not in applied.records:
+            applied.add((TAKEN, *_identity(item)))
+        applied.discard(_record(item), leaving)
+        return True
+
+    return withdraw
+
+
+def has_replaced_mac(bridge: str, mac: str) -> bool:
+    """Return whether a runtime has replaced the MAC address with which its container was attached. Raises: OSError.
+
+    Announcing that address would direct the neighbours away from the container.
+    """
+    port = _port_with(bridge, mac)
+    applied = None if port is None else applied_settings.read(port.name)
+    if applied is None or not mac_of(applied):
+        return False
+    inner = _container_end(applied.link, "/" + applied.link.alias.partition("@/")[2])
+    return inner is None or inner.mac != mac
+
+
+def _port_with(bridge: str, mac: str) -> Interface | None:
+    """Return the bridge port to which a MAC address is pinned."""
+    master = client.attribute(NDA_MASTER, struct.pack("=I", interfaces.index_of(bridge)))
+    address = client.attribute(NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
+    try:
+        entry = client.get(socket.NETLINK_ROUTE, RTM_GETNEIGH, NDMSG.pack(socket.AF_BRIDGE, 0) + master + address)
+    except FileNotFoundError:
+        return None
+    return interfaces.find_by_index(NDMSG.unpack_from(entry)[1])
+
+
+def _container_end(host_end: Interface, netns: str) -> Interface | None:
+    inner = run_in(netns, lambda: interfaces.find_by_index(host_end.peer))
+    return inner if inner is not None and inner.peer == host_end.index else None
+
+
+def _set_mtu(inner: Interface, mtu: int) -> None:
+    changes.set_link(inner.index, mtu=mtu)
+    # An MTU below 1280 resets the IPv6 settings.
+    ipv6.refuse_router_advertisements(inner.name)
+
+
+def _is_taken(item: InnerObject, applied: AppliedSettings, inner: Interface) -> bool:
+    """Return whether the runtime has removed an object, or has set the link down, which then accepts no route."""
+    is_set_down = (UP,) in applied.records and not inner.is_up
+    return (TAKEN, *_identity(item)) in applied.records or (isinstance(item, ContainerRoute) and is_set_down)
+
+
+def _has(inner: Interface, item: InnerObject) -> bool:
+    """Return whether a container end has an object. Runs in its namespace."""
+    if isinstance(item, ContainerAddress):
+        return any(address.cidr == item.cidr for address in interfaces.addresses(inner.index))
+    if isinstance(item, ContainerRoute):
+        destination = ipaddress.ip_network(item.destination)
+        routes = interfaces.routes(socket.AF_INET if destination.version == 4 else socket.AF_INET6, inner.index, 0)
+        return any((route.destination, route.gateway) == (destination, item.gateway) for route in routes)
+    return inner.is_up
+
+
+def _record(item: InnerObject) -> Record:
+    return (*_identity(item), item.gateway) if isinstance(item, ContainerRoute) else _identity(item)
+
+
+def _identity(item: InnerObject) -> Record:
+    if isinstance(item, ContainerAddress):
+        return (ADDRESS, item.cidr)
+    return (ROUTE, item.destination) if isinstance(item, ContainerRoute) else (UP,)
+
+
+def _limit_records(pair: ContainerVeth) -> list[Record]:
+    return [(LIMITS, *map(str, pair.limits))] if pair.limits else []

@@ -1,0 +1,261 @@
+"""Contract tests for container ends that belong to their runtime, against the fake kernel and the real one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+import pytest
+
+from core.kernel.ifnames_and_macs import host_ifname
+from core.kernel.objects import (
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
+    KernelObject,
+    Op,
+    OpResult,
+    Refused,
+    RetryLater,
+)
+from core.kernel.plan import plan
+from sim.world.kernel import FakeKernel
+from sim.world.runtime_owned import InnerObject
+from tests.kernel.datapath_world import MEMBERSHIP, MTU, Host, Namespace, devices, sh
+from tests.support.privileges import why_unprivileged
+
+NUMBER = 7
+MAC, OTHER_MAC = "02:00:00:00:02:07", "02:00:00:00:09:09"
+IPV4, IPV6, GATEWAY = "10.32.0.7/12", "fd00:10:32::7/64", "10.32.0.1"
+
+
+class Inside(NamedTuple):
+    """What a container end really has."""
+
+    name: str = "eth0"
+    mac: str = MAC
+    mtu: int = MTU
+    is_up: bool = True
+    addresses: tuple[str, ...] = (IPV4, IPV6)
+    gateways: tuple[str, ...] = (GATEWAY,)
+
+
+class Pod:
+    """A pod on one kind of kernel. Subclasses act as its runtime."""
+
+    def __init__(self, netns: str) -> None:
+        place = ("pod", "eth0", netns)
+        self.pair = ContainerVeth(
+            "pod", "eth0", host_ifname("pod", "eth0"), netns, MAC, MTU, membership=MEMBERSHIP, is_runtime_owned=True
+        )
+        self.ipv4, self.ipv6 = ContainerAddress(*place, IPV4), ContainerAddress(*place, IPV6)
+        self.up, self.route = ContainerLinkUp(*place), ContainerRoute(*place, "0.0.0.0/0", GATEWAY)
+
+    def plan(self, *changed: KernelObject, without: tuple[KernelObject, ...] = ()) -> tuple[Op, ...]:
+        """Return the operations that lead to the pod's usual objects, with some exceptions."""
+        usual = (*devices(NUMBER), self.pair, self.ipv4, self.ipv6, self.up, self.route)
+        return plan((*(item for item in usual if item not in without), *changed), self.observe(), may_remove=True)
+
+    def reconcile(self, *changed: KernelObject, without: tuple[KernelObject, ...] = ()) -> None:
+        for op in self.plan(*changed, without=without):
+            result = self.execute(op)
+            assert not isinstance(result, RetryLater | Refused), f"{op}: {result}"
+        assert self.plan(*changed, without=without) == ()
+
+    def execute(self, op: Op) -> OpResult:
+        raise NotImplementedError
+
+    def observe(self) -> tuple[KernelObject, ...]:
+        raise NotImplementedError
+
+    def inside(self) -> Inside:
+        raise NotImplementedError
+
+    def set_link(self, name: str, mac: str, mtu: int) -> None:
+        raise NotImplementedError
+
+    def delete(self, item: InnerObject | ContainerVeth) -> None:
+        raise NotImplementedError
+
+    def damage_host_end(self) -> None:
+        """Take the host end off the bridge, and replace the agent and its eBPF maps."""
+        raise NotImplementedError
+
+
+class FakePod(Pod):
+    def __init__(self) -> None:
+        super().__init__("/run/netns/pod")
+        self._kernel = FakeKernel()
+
+    def execute(self, op: Op) -> OpResult:
+        return self._kernel.execute(op)
+
+    def observe(self) -> tuple[KernelObject, ...]:
+        return self._kernel.observe()
+
+    def inside(self) -> Inside:
+        end = self._kernel.runtime_owned["pod", "eth0"]
+        addresses = sorted(item.cidr for item in end.objects if isinstance(item, ContainerAddress))
+        gateways = (item.gateway for item in end.objects if isinstance(item, ContainerRoute))
+        return Inside(end.name, end.mac, end.mtu, self.up in end.objects, tuple(addresses), tuple(gateways))
+
+    def set_link(self, name: str, mac: str, mtu: int) -> None:
+        end = self._kernel.runtime_owned["pod", "eth0"]
+        end.name, end.mac, end.mtu = name, mac, mtu
+
+    def delete(self, item: InnerObject | ContainerVeth) -> None:
+        self._kernel.lose(item)
+
+    def damage_host_end(self) -> None:
+        self._kernel.unplug(self.pair)
+        self._kernel.lose(devices(NUMBER)[1], is_held=False)
+
+
+class RealPod(Pod):
+    def __init__(self, host: Host) -> None:
+        self._host, self._namespace = host, Namespace()
+        host.containers.append(self._namespace)
+        super().__init__(self._namespace.path)
+
+    def execute(self, op: Op) -> OpResult:
+        return self._host.run(lambda: self._host.driver.execute(op))
+
+    def observe(self) -> tuple[KernelObject, ...]:
+        return self._host.observe()
+
+    def inside(self) -> Inside:
+        (link,) = filter(None, json.loads(self._ip("-j", "address", "show", "type", "veth")))
+        addresses = sorted(f"{it['local']}/{it['prefixlen']}" for it in link["addr_info"] if it["scope"] == "global")
+        gateways = (route["gateway"] for route in json.loads(self._ip("-j", "route")) if "gateway" in route)
+        is_up = "UP" in link["flags"]
+        return Inside(link["ifname"], link["address"], link["mtu"], is_up, tuple(addresses), tuple(gateways))
+
+    def set_link(self, name: str, mac: str, mtu: int) -> None:
+        rename = () if name == self.inside().name else ("name", name)
+        self._ip("link", "set", self.inside().name, *rename, "address", mac, "mtu", str(mtu))
+
+    def delete(self, item: InnerObject | ContainerVeth) -> None:
+        name = self.inside().name
+        match item:
+            case ContainerVeth():
+                self._ip("link", "del", name)
+            case ContainerAddress():
+                self._ip("address", "del", item.cidr, "dev", name)
+            case ContainerLinkUp():
+                self._ip("link", "set", name, "down")
+            case ContainerRoute():
+                self._ip("route", "del", item.destination)
+
+    def damage_host_end(self) -> None:
+        self._host.stop()
+        sh("ip", "-n", self._host.name, "link", "set", self.pair.host_ifname, "nomaster", "down", "mtu", "1000")
+        sh("ip", "-n", self._host.name, "link", "del", "vxlan-6784")
+        self._host.restart()
+
+    def _ip(self, *args: str) -> str:
+        return sh("ip", "-n", self._namespace.name, *args)
+
+
+@pytest.fixture(params=["fake", "real"])
+def pod(request: pytest.FixtureRequest) -> Iterator[Pod]:
+    if request.param == "fake":
+        yield FakePod()
+        return
+    if reason := why_unprivileged():
+        pytest.skip(reason)
+    host = Host(NUMBER)
+    yield RealPod(host)
+    host.remove()
+
+
+def take_over(pod: Pod) -> Inside:
+    """Change everything that a runtime can; return the result."""
+    for item in (pod.ipv4, pod.up):
+        pod.delete(item)
+    pod.set_link("eth0-nic", OTHER_MAC, 1300)
+    return Inside("eth0-nic", OTHER_MAC, 1300, is_up=False, addresses=(IPV6,), gateways=())
+
+
+def test_runtimes_changes_are_not_observed_and_survive_a_repair_of_the_host_end(pod: Pod) -> None:
+    pod.reconcile()
+    assert pod.inside() == Inside()
+    before, changed = pod.observe(), take_over(pod)
+    assert pod.observe() == before
+    pod.damage_host_end()
+    assert pod.plan()
+    pod.reconcile()
+    assert pod.inside() == changed
+    assert [item.is_runtime_owned for item in pod.observe() if isinstance(item, ContainerVeth)] == [True]
+
+
+def test_interrupted_setup_is_completed(pod: Pod) -> None:
+    for _ in pod.plan():
+        pod.execute(pod.plan()[0])
+    assert (pod.plan(), pod.inside()) == ((), Inside())
+
+
+def test_deleted_pair_is_recreated_and_handed_over_again(pod: Pod) -> None:
+    pod.reconcile()
+    take_over(pod)
+    pod.delete(pod.pair)
+    pod.reconcile()
+    assert pod.inside() == Inside()
+    take_over(pod)
+    assert pod.plan() == ()
+
+
+def test_mtu_follows_only_while_it_is_the_one_that_the_agent_has_set(pod: Pod) -> None:
+    pod.reconcile()
+    pod.set_link("eth0", OTHER_MAC, MTU)
+    for mtu in (1400, 1350):
+        pod.reconcile(replace(pod.pair, mtu=mtu))
+        assert pod.inside() == Inside(mac=OTHER_MAC, mtu=mtu)
+    pod.set_link("eth0", OTHER_MAC, 1300)
+    for mtu in (1400, 1300, 1350):
+        pod.reconcile(replace(pod.pair, mtu=mtu))
+        assert pod.inside() == Inside(mac=OTHER_MAC, mtu=1300)
+
+
+def test_address_is_withdrawn_from_a_renamed_interface_and_restored(pod: Pod) -> None:
+    pod.reconcile()
+    pod.delete(pod.up)
+    pod.set_link("net1", MAC, MTU)
+    renamed = Inside("net1", is_up=False, gateways=())
+    pod.reconcile(without=(pod.ipv4,))
+    assert pod.inside() == renamed._replace(addresses=(IPV6,))
+    pod.reconcile()
+    assert pod.inside() == renamed
+
+
+def test_routes_return_with_a_withdrawn_address_and_follow_the_gateway(pod: Pod) -> None:
+    pod.reconcile()
+    pod.reconcile(without=(pod.ipv4, pod.route))
+    assert pod.inside() == Inside(addresses=(IPV6,), gateways=())
+    pod.reconcile()
+    assert pod.inside() == Inside()
+    pod.reconcile(replace(pod.route, gateway="10.32.0.2"))
+    assert pod.inside() == Inside(gateways=("10.32.0.2",))
+
+
+def test_what_the_runtime_has_removed_does_not_return_when_the_desired_state_changes(pod: Pod) -> None:
+    pod.reconcile()
+    for item in (pod.ipv6, pod.route):
+        pod.delete(item)
+    pod.reconcile(without=(pod.ipv6,))
+    pod.reconcile(replace(pod.route, gateway="10.32.0.2"))
+    assert pod.inside() == Inside(addresses=(IPV4,), gateways=())
+
+
+def test_changed_pair_is_removed_when_it_is_no_longer_desired(pod: Pod) -> None:
+    pod.reconcile()
+    take_over(pod)
+    pod.reconcile(without=(pod.pair, pod.ipv4, pod.ipv6, pod.up, pod.route))
+
+
+def test_bandwidth_limits_change_in_place(pod: Pod) -> None:
+    for limits in ((8_000_000, 800_000, 0, 0), (0, 0, 8_000_000, 800_000), ()):
+        pod.reconcile(replace(pod.pair, limits=limits))
+        assert pod.inside() == Inside()
