@@ -164,6 +164,7 @@ class Problem(StrEnum):
     DOCKER_PLUGIN_OFF = "docker-plugin-off"
     DOCKER_NETWORK_FOREIGN = "docker-network-foreign"
     DOCKER_PORTS_OPEN = "docker-ports-open"
+    PUBLISHED_PORT_CLOSED = "published-port-closed"
 
 
 _BY_ERRNO = {

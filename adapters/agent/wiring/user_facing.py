@@ -57,6 +57,7 @@ from datapath.devices import host_addresses
 from datapath.driver import KernelDriver
 from datapath.firewall import dns_relay
 from datapath.firewall.dns_redirect import RedirectTable
+from datapath.firewall.gateway_bridge import set_rules
 from datapath.firewall.published_ports import PortsTable
 
 
@@ -95,7 +96,7 @@ def user_facing_parts(
         Alarm(Problem.FIREWALL, redirect.alarm),
         Alarm(Problem.FIREWALL, ports.alarm),
     ]
-    others += [*more, *container_parts(settings, replica, report, write_log, relays)]
+    others += [*more, *container_parts(settings, replica, report, write_log, relays, set_gateway_rules=set_rules)]
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:

@@ -36,6 +36,8 @@ class NetworkSettings(NamedTuple):
     prefix_length: int
     ipv6_address: str
     gateway: str
+    gateway_priority: int
+    """The network with the highest one carries the default route."""
     static_address: str
     """The address of `--ip`."""
     aliases: tuple[str, ...]
@@ -227,6 +229,7 @@ def _network(settings: Json) -> NetworkSettings:
         prefix_length=_number(settings.get("IPPrefixLen")),
         ipv6_address=_text(settings.get("GlobalIPv6Address")),
         gateway=_text(settings.get("Gateway")),
+        gateway_priority=_number(settings.get("GwPriority")),
         static_address=_text(_object(settings.get("IPAMConfig")).get("IPv4Address")),
         aliases=_texts(settings.get("Aliases")),
         links=_texts(settings.get("Links")),

@@ -2,7 +2,8 @@
 
 Docker forwards a published port to the container's address on Docker's bridge. But a server that binds to `$HOSTNAME`,
 as Next.js does, gets the weavenet address, because the hostname resolves to that. `weave why` and `weave doctor` report
-such ports. This module uses only the standard library, because the CLI imports it.
+such ports of the proxy's containers, and the agent those on the plugin's networks that it cannot repair.
+This module uses only the standard library, because the CLI imports it.
 """
 
 from __future__ import annotations
@@ -17,10 +18,10 @@ from adapters.shared.docker.container import DockerContainer
 
 LISTENING = {"tcp": "0A", "udp": "07"}
 """The state of a server's socket in /proc/net. Source: proc_net(5)."""
-REMEDY = (
-    "make the server listen on 0.0.0.0 (for Next.js and others that listen on $HOSTNAME: -e HOSTNAME=0.0.0.0), "
-    "or run 'weave set --no-rewrite-hosts'"
+LISTEN_ON_ALL = (
+    "make the server listen on 0.0.0.0 (for Next.js and others that listen on $HOSTNAME: -e HOSTNAME=0.0.0.0)"
 )
+REMEDY = f"{LISTEN_ON_ALL}, or run 'weave set --no-rewrite-hosts'"
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
@@ -44,9 +45,14 @@ class UnreachablePort(NamedTuple):
 
 def unreachable_ports(container: DockerContainer, cidrs: Collection[str]) -> Iterator[UnreachablePort]:
     """Yield the unreachable ports. `cidrs` are the container's weavenet addresses."""
-    # Addresses that Docker knows are those of the plugin, which Docker may forward to.
+    # Addresses that Docker knows are those of the plugin, which get the published ports from the agent's rules.
     docker_addresses = [network.address for network in container.networks.values()]
-    ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in docker_addresses]
+    return ports_open_only_on(container, [cidr for cidr in cidrs if cidr.partition("/")[0] not in docker_addresses])
+
+
+def ports_open_only_on(container: DockerContainer, cidrs: Collection[str]) -> Iterator[UnreachablePort]:
+    """Yield the published ports whose servers listen on no other addresses than these, with or without a prefix."""
+    ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs]
     for port, host_ports in container.published_ports.items():
         number, _, protocol = port.partition("/")
         if protocol not in LISTENING:

@@ -13,6 +13,7 @@ from adapters.agent.dns.relays import Relays
 from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
 from adapters.agent.runtimes.docker.declaration_files import watch_declarations
+from adapters.agent.runtimes.docker.gateway_rules import GatewayRules, SetRules
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker
@@ -39,7 +40,14 @@ class DockerContainers(AgentPart):
     """Runs the watcher, if this host uses Docker."""
 
     def __init__(
-        self, settings: Settings, replica: Replica, report: Report, log: WriteLog, relays: Relays | None
+        self,
+        settings: Settings,
+        replica: Replica,
+        report: Report,
+        log: WriteLog,
+        relays: Relays | None,
+        *,
+        set_gateway_rules: SetRules,
     ) -> None:
         """`relays` is None if DNS is disabled."""
         self._replica = replica
@@ -47,6 +55,7 @@ class DockerContainers(AgentPart):
         self._report = report
         self._log = log
         self._relays = relays
+        self._set_gateway_rules = set_gateway_rules
         self._watcher: ContainerWatcher | None = None
 
     def routes(self) -> Iterable[Route]:
@@ -78,13 +87,18 @@ class DockerContainers(AgentPart):
         )
         # Docker names a driver after its socket.
         drivers = (*DRIVERS, *(Path(driver.socket).stem for driver in (() if plugin is None else plugin.drivers)))
-        self._watcher = ContainerWatcher(docker, describer, self._report, self._log, drivers)
+        rules = GatewayRules(docker, self._set_gateway_rules, self._log)
+        self._watcher = ContainerWatcher(docker, describer, self._report, self._log, drivers, gateway_rules=rules)
 
     async def run(self) -> None:
         """Watch until cancelled."""
         if self._watcher is not None:
             watch = partial(watch_declarations, self._report)
-            await asyncio.gather(self._watcher.run(), keep_running("reading placed projects", watch))
+            await asyncio.gather(
+                self._watcher.run(),
+                keep_running("reading placed projects", watch),
+                keep_running("maintaining the containers' gateway rules", self._watcher.gateway_rules.run),
+            )
 
     async def close(self, *, is_final: bool = False) -> None:
         """Cancel pending requests to Docker."""

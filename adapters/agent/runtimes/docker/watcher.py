@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection
 
+from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.shared.docker.client import Docker, DockerError, DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.describer import Describer, Networks, is_running
@@ -48,7 +49,14 @@ class ContainerWatcher(EventWatcher):
     )
 
     def __init__(
-        self, docker: Docker, describer: Describer, report: Report, log: WriteLog, drivers: Collection[str] = DRIVERS
+        self,
+        docker: Docker,
+        describer: Describer,
+        report: Report,
+        log: WriteLog,
+        drivers: Collection[str] = DRIVERS,
+        *,
+        gateway_rules: GatewayRules,
     ) -> None:
         """`drivers` are Docker's names of the plugin's drivers."""
         # The proxy and the plugin already warn while Docker is down.
@@ -56,6 +64,7 @@ class ContainerWatcher(EventWatcher):
         self.describer = describer
         self._report = report
         self._drivers = drivers
+        self.gateway_rules = gateway_rules
         self._networks: dict[str, Network] = {}
         self._joined: dict[str, Network] = {}
         """The networks that the plugin has reported, by name and by ID."""
@@ -74,6 +83,7 @@ class ContainerWatcher(EventWatcher):
         self._starting.clear()
         self._ignored_addresses.clear()
         self._networks.clear()
+        self.gateway_rules.keep_only(containers)
         self._report(ContainersListed(containers))
         for container in containers:
             self.begin(self._inspect, container)
@@ -101,8 +111,8 @@ class ContainerWatcher(EventWatcher):
             self._report(DockerLost())
 
     def problems(self) -> list[ReportedProblem]:
-        """Return what is wrong with Docker's files, and with the addresses of its containers."""
-        return [*filter(None, [self._unreadable]), *self._ignored_addresses.values()]
+        """Return what is wrong with Docker's files, and with the addresses and ports of its containers."""
+        return [*filter(None, [self._unreadable]), *self._ignored_addresses.values(), *self.gateway_rules.problems()]
 
     async def join(self, join: Join) -> None:
         """Describe a container that is joining one of our networks, if it is identified."""
@@ -159,6 +169,7 @@ class ContainerWatcher(EventWatcher):
             inspected = await self._docker.container(container)
         except Missing:
             self._ignored_addresses.pop(container, None)
+            self.gateway_rules.forget(container)
             self._report(ContainerMissing(container))
             return
         networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
@@ -166,6 +177,7 @@ class ContainerWatcher(EventWatcher):
         if problem := _ignored_address(inspected, networks):
             self._ignored_addresses[container] = problem
         self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
+        self.gateway_rules.inspected(inspected, networks)
 
     def _known_networks(self, container: DockerContainer) -> Networks:
         """Return a container's networks without a request to Docker."""

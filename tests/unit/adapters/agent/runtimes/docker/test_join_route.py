@@ -10,6 +10,7 @@ import pytest
 
 from adapters.agent.runtimes.docker import containers
 from adapters.agent.runtimes.docker.containers import DockerContainers
+from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
@@ -61,7 +62,9 @@ def test_relay_is_installed_before_the_response(
 
     async def test() -> None:
         dns = SimpleNamespace(install=install) if has_dns else None
-        part = DockerContainers(host_settings(tmp_path), DockerHost().replica, print, print, dns)
+        part = DockerContainers(
+            host_settings(tmp_path), DockerHost().replica, print, print, dns, set_gateway_rules=print
+        )
         await part.start()
         join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
@@ -93,7 +96,7 @@ def test_container_does_not_start_without_its_policies(
             host.settle()
 
     async def test() -> None:
-        part = DockerContainers(host_settings(tmp_path), host.replica, report, print, None)
+        part = DockerContainers(host_settings(tmp_path), host.replica, report, print, None, set_gateway_rules=print)
         await part.start()
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
         assert response[0] == status
@@ -107,7 +110,10 @@ def test_container_does_not_start_without_its_policies(
 def test_network_is_recognised_by_its_driver(driver: str, is_ours: bool) -> None:
     async def test() -> None:
         reports = []
-        watcher = ContainerWatcher(Docker(driver), Describer("weave.local."), reports.append, print)
+        rules = GatewayRules(Docker(driver), print, print)
+        watcher = ContainerWatcher(
+            Docker(driver), Describer("weave.local."), reports.append, print, gateway_rules=rules
+        )
         await watcher.look()
         await watcher.settle()
         assert {item.network: item.is_ours for item in reports[-1].container.endpoints}["back"] == is_ours

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.client import DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
@@ -29,7 +30,13 @@ class Host:
     def __init__(self) -> None:
         self.exists, self.inspections, self.reports = True, 0, list[Event]()
         self.networks: dict[str, object] = {}
-        self.watcher = ContainerWatcher(self, Describer("weave.local."), self.reports.append, lambda *_: None)
+        self.watcher = ContainerWatcher(
+            self,
+            Describer("weave.local."),
+            self.reports.append,
+            lambda *_: None,
+            gateway_rules=GatewayRules(self, print, print),
+        )
 
     async def existing(self) -> tuple[str, ...]:
         return (ID,) * self.exists

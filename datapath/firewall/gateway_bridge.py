@@ -1,0 +1,100 @@
+"""Hides from a Docker container that its default route and its published ports use a second interface.
+
+Docker connects the containers on our networks to `docker_gwbridge`. On a bridge network of its own, the address of the
+hostname would receive the published ports, and the default route would take broadcasts to the network's members. One
+route and one table in the container's namespace have the same effect, and end with the container:
+
+    255.255.255.255 dev INTERFACE
+
+    table inet weave-gwbridge {
+        chain to_socket { (accept the packet if a socket would receive it) }
+        chain translate { jump to_socket; dnat ip to ADDRESS }
+        chain refuse { jump to_socket; reject }
+        chain published { (prerouting) ip daddr GATEWAY_ADDRESS tcp dport PORTS goto translate; (the same for UDP) }
+        chain translated { (input) ip daddr ADDRESS ct status dnat udp dport PORTS goto refuse }
+    }
+
+Only packets that would be refused are translated, so the table may arrive after the server has started. A datagram
+that is refused at both addresses must leave no conntrack entry: a server that later listens on 0.0.0.0 would reply to
+that client from the wrong address. Both chains run after the container's own rules.
+"""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Mapping, Sequence
+
+from datapath.firewall import conntrack, nftables, nftables_netlink
+from datapath.netlink import changes, interfaces
+from datapath.netns import run_in
+
+TABLE = "weave-gwbridge"
+BROADCAST = "255.255.255.255/32"
+
+Ports = Mapping[str, Sequence[int]]
+"""Port numbers by protocol, which is `tcp` or `udp`."""
+
+
+def set_rules(netns: str, address: str, gateway_address: str, ports: Ports) -> None:
+    """Replace the route and the table of a container. Raises: OSError.
+
+    `address` is the container's on our network, and `gateway_address` its own on the gateway bridge. Without an
+    `address`, or if the container does not have it, both are removed.
+    """
+
+    def set_inside() -> None:
+        index = next((item.index for item in interfaces.addresses() if item.cidr.partition("/")[0] == address), 0)
+        _set_route(index)
+        if index and gateway_address and ports:
+            nftables.define_table(TABLE, _script(address, gateway_address, ports))
+            _forget_refused_flows(gateway_address, ports.get("udp", ()))
+        else:
+            _remove_table()
+
+    run_in(netns, set_inside)
+
+
+def _set_route(index: int) -> None:
+    """Route broadcasts through an interface, or none for 0. A route of the container's own stays first."""
+    ours = interfaces.routes(socket.AF_INET, 0, changes.RTPROT_WEAVE)
+    present = [route.index for route in ours if str(route.destination) == BROADCAST]
+    if index and index not in present:
+        changes.append_route(index, BROADCAST)
+    for other in present:
+        if other != index:
+            changes.remove_route(other, BROADCAST)
+
+
+def _script(address: str, gateway_address: str, ports: Ports) -> str:
+    matches = {name: f"{name} dport {{ {', '.join(map(str, numbers))} }}" for name, numbers in ports.items()}
+    published = "".join(f"ip daddr {gateway_address} {match} goto translate;" for match in matches.values())
+    translated = f"ip daddr {address} ct status dnat {matches['udp']} goto refuse;" if "udp" in matches else ""
+    return f"""
+        add table {nftables.FAMILY} {TABLE}
+        delete table {nftables.FAMILY} {TABLE}
+        table {nftables.FAMILY} {TABLE} {{
+            chain to_socket {{ socket transparent 0 accept; socket transparent 1 accept; }}
+            chain translate {{ jump to_socket; dnat ip to {address}; }}
+            chain refuse {{ jump to_socket; reject; }}
+            chain published {{ type nat hook prerouting priority 50; {published} }}
+            chain translated {{ type filter hook input priority 50; {translated} }}
+        }}
+    """
+
+
+def _forget_refused_flows(gateway_address: str, ports: Sequence[int]) -> None:
+    """A client that began to send before the table existed would otherwise never be translated."""
+    if ports:
+        conntrack.delete_stale_udp(frozenset(ports), lambda to, backend: to == backend and to[0] == gateway_address)
+
+
+def _remove_table() -> None:
+    try:
+        # A failing deletion would make the kernel wait for an RCU grace period.
+        if nftables_netlink.has_table(nftables.FAMILY, TABLE):
+            nftables_netlink.delete_table(nftables.FAMILY, TABLE)
+    except OSError as error:
+        # A kernel without nftables has no table.
+        if error.errno not in (*nftables.LACKING, errno.EINVAL):
+            raise
