@@ -26,7 +26,7 @@ from datapath.netlink import interfaces
 from datapath.netlink.interfaces import egress_ifindex
 
 FAMILY, TABLE = "inet", "weave-agent-ports"
-RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+")
+RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+|nomad")
 RULE_COUNT = 6
 PRIORITY = -20
 """Both chains run after DNAT, so a service or a published port cannot bypass them."""

@@ -44,7 +44,9 @@ def off_network(get: Get, attached: Collection[str]) -> list[UnattachedContainer
     """Return the running containers that are not on the network, or have lost an interface on it, by name.
 
     `attached` contains the first field of each line of the agent's `/ps`. Containers that share another one's network
-    namespace are omitted. Raises: DockerError.
+    namespace, or have no network of Docker's, are omitted.
+
+    Raises: DockerError.
     """
     unattached = []
     running = [parse_container(item) for item in get("/containers/json")]
@@ -79,7 +81,7 @@ def explain_unattached(
         return UnattachedContainer(
             inspected.id, inspected.name, why, remedy, is_intended=False, lost_holder=lost[1], project=project
         )
-    if _is_attached(inspected, attached):
+    if _is_attached(inspected, attached) or _is_left_to_runtime(inspected):
         return None
     # Containers on our Docker networks are attached under the IDs of their endpoints, not under their own.
     uses_proxy = any(map(DOCKER_ID.fullmatch, attached))
@@ -104,15 +106,22 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
     if mode not in ("default", "bridge", "none"):
         why = f"it is on Docker's network {mode}, which weavenet does not manage"
         return why, f"{connect}; or {attach}" if uses_proxy else connect, True
-    if inspected.entrypoint[:1] == ("/w/w",):
+    if _has_shim(inspected):
         return "it is waiting for an address, or was detached", f"see 'weave status ipam', or {attach}", False
-    if mode == "none":
-        return "it was created with --net=none", attach, True
     why = f"it was created without the network {DOCKER_NETWORK}"
     if uses_proxy:
         why += ", and without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"
         connect += f"; or {attach} ('weave set --all-containers' attaches all such containers)"
     return why, connect, False
+
+
+def _is_left_to_runtime(inspected: DockerContainer) -> bool:
+    """Nomad creates its tasks' namespaces with `--net=none`, and attaches them through CNI under IDs of its own."""
+    return inspected.network_mode == "none" and not _has_shim(inspected)
+
+
+def _has_shim(inspected: DockerContainer) -> bool:
+    return inspected.entrypoint[:1] == ("/w/w",)
 
 
 def _is_attached(inspected: DockerContainer, attached: Collection[str]) -> bool:

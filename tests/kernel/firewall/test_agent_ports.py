@@ -32,6 +32,11 @@ def test_a_quote_in_the_name_of_a_bridge_breaks_no_rule(host: Namespace) -> None
     assert filtered_bridges(host, ContainerBridges(('we"ave', "docker0"))) == ["docker0", 'we"ave']
 
 
+def test_bridge_of_nomad_is_recognised_by_its_name(host: Namespace) -> None:
+    run(host, "ip link add nomad up type bridge")
+    assert filtered_bridges(host, ContainerBridges(("weave",))) == ["nomad", "weave"]
+
+
 def test_agent_port_firewall_covers_reported_bridges_except_underlay_ones(host: Namespace) -> None:
     names = ("shop", "lan", "to-peer", "uplink")
     run(host, *(f"ip link add {name} up type bridge" for name in (*names, "unreported")))

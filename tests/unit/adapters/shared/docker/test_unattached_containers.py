@@ -18,6 +18,7 @@ CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
     "declined": ("default", {"Env": ["WEAVE_CIDR=none"]}),
     "shop": ("shop_default", {"Labels": {"com.docker.compose.project": "shop", "com.docker.compose.config-hash": "1"}}),
     "monitor": ("host", {}),
+    "nomad_init": ("none", {}),
 }
 
 
