@@ -15,6 +15,7 @@ from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 
 BINARY = Path(plugin.__file__).parent / "binary" / f"weave-net-{platform.machine()}"
+STANDARD_PLUGINS = Path("/usr/lib/cni")
 CONFIG = {"cniVersion": "1.0.0", "name": "weave", "type": "weave-net", "hairpinMode": True}
 """The configuration that Weave Net wrote, in the single-plugin form in which runtimes pass on a list entry."""
 NAME = f"cni{os.getpid() % 100_000}"
@@ -48,10 +49,12 @@ class CniHost:
     def invoke(
         self, command: str, container: str = "", netns: str = "", config: object = CONFIG, **variables: str
     ) -> tuple[int, Any]:
-        """Invoke the plugin; return its exit status and its parsed JSON output, or None if it printed nothing."""
+        """Invoke the plugin that `config` names; return its exit status and its JSON output, or None for none."""
         defaults = {"CNI_COMMAND": command, "CNI_CONTAINERID": container, "CNI_NETNS": netns, "CNI_IFNAME": "eth0"}
+        defaults["CNI_PATH"] = str(STANDARD_PLUGINS)
+        kind = config.get("type", "weave-net") if isinstance(config, dict) else "weave-net"
         result = subprocess.run(
-            self.lab.command("A", str(BINARY)),
+            self.lab.command("A", str(BINARY if kind == "weave-net" else STANDARD_PLUGINS / kind)),
             input=config if isinstance(config, str) else json.dumps(config),
             env={**self.lab.environment("A"), **{k: v for k, v in (defaults | variables).items() if v}},
             capture_output=True,
