@@ -6,6 +6,7 @@ Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `-
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import shlex
 import sys
@@ -22,7 +23,7 @@ from adapters.command.common import (
     docker_endpoints,
     request_or_fail,
 )
-from adapters.command.ps_lines import with_containers
+from adapters.command.ps_lines import listed_id, with_containers
 from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, query, send_request
 from adapters.shared.command_line import Failure, sanitize_for_terminal
 from adapters.shared.http_message import quoted
@@ -39,7 +40,7 @@ def add(args: list[str]) -> str:
     parsed = Arguments("dns-add", args)
     name, ttl, ports, texts = parsed.value("-h"), parsed.value("--ttl"), parsed.values("--port"), parsed.values("--txt")
     addresses, named = _subject(parsed, is_optional=name is not None and bool(ports or texts))
-    container = Container(EXTERN) if named is None else container_of(named)
+    container = Container(EXTERN) if named is None else _container(named, must_exist=True)
     name = container.fqdn if name is None else name
     if not name:
         what = (
@@ -61,7 +62,7 @@ def remove(args: list[str]) -> str:
     parsed = Arguments("dns-remove", args)
     name = parsed.value("-h")
     addresses, named = _subject(parsed)
-    container = EXTERN if named is None else container_of(named, must_exist=False).name
+    container = EXTERN if named is None else _container(named, must_exist=False).name
     query = urlencode([*([] if name is None else [("fqdn", name)]), ("remark", "true")])
     path = f"/name/{quoted(container)}"
     by_address = {address: f"{path}/{quoted(address)}?{query}" for address in addresses}
@@ -173,6 +174,23 @@ def _subject(parsed: Arguments, *, is_optional: bool = False) -> tuple[list[str]
         raise parsed.error("<container> or <ip> is missing")
     operands = parsed.expect(optional=len(addresses) + 1)
     return addresses, next(iter(operands[len(addresses) :]), None)
+
+
+def _container(arg: str, *, must_exist: bool) -> Container:
+    """Resolve a container as other commands do, or else by its ID in `weave ps`. Raises: Failure.
+
+    Only the agent knows the containers of CNI runtimes and of Podman.
+    """
+    try:
+        return container_of(arg)
+    except Failure:
+        # If the agent does not respond, the error about the argument comes first.
+        with contextlib.suppress(Failure):
+            if listed := listed_id(request_or_fail("GET", "/ps"), arg):
+                return Container(listed)
+        if must_exist:
+            raise
+    return container_of(arg, must_exist=False)
 
 
 def _is_address(arg: str) -> bool:

@@ -43,6 +43,12 @@ def ps_lines(text: str, args: Sequence[str], id_of: Callable[[str], str] = lambd
         yield from (f"{shown} {rest}".rstrip() for shown, (_, rest) in zip(display_names, matches, strict=True))
 
 
+def listed_id(text: str, arg: str) -> str:
+    """Return the ID in the agent's response that `weave ps` prints as `arg`, or that is `arg`; empty if none is."""
+    names = (line.partition(" ")[0] for line in text.splitlines())
+    return next((name for name in names if arg in (name, _display_name(name))), "")
+
+
 def _of_owner(lines: Sequence[tuple[str, str]], identity: str) -> list[tuple[str, str]]:
     """Return the lines of the container whose network a Docker container uses."""
     if not DOCKER_ID.fullmatch(identity):

@@ -206,6 +206,30 @@ def test_ctr_run_attaches_a_container_and_detaches_it_on_exit(runtimes: Runtimes
     assert "default-one" not in runtimes.run("weave", "ps")
 
 
+def test_podman_container_gets_its_name_and_added_names_end_with_it(runtimes: Runtimes, image: Path) -> None:
+    need("podman", "runc", "iptables")
+    runtimes.podman("load", "-i", str(image))
+    short_id = runtimes.podman("run", "--rm", "-d", "--network", "weave:ip=10.32.77.8", "--name", "store", BOX)[:12]
+    try:
+        for name in ("added", "removed"):
+            runtimes.run("weave", "dns-add", short_id, "-h", f"{name}.weave.local")
+        runtimes.run("weave", "dns-add", "192.0.2.9", short_id, "-h", "outside.weave.local")
+        runtimes.run("weave", "dns-remove", short_id, "-h", "removed.weave.local")
+        assert lookups(runtimes.host, "store", "added", "removed") == ["10.32.77.8", "10.32.77.8", ""]
+    finally:
+        runtimes.podman("stop", "-t0", short_id)
+    eventually(lambda: not any(lookups(runtimes.host, "store", "added", "outside")))
+
+
+def test_pod_gets_no_name(host: CniHost) -> None:
+    host.must_invoke("ADD", *host.sandbox(), CNI_ARGS="IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=cart")
+    assert lookups(host, "cart") == [""]
+
+
+def lookups(host: CniHost, *names: str) -> list[str]:
+    return [host.run("A", "weave", "dns-lookup", name) for name in names]
+
+
 def test_podman_with_cni_publishes_ports_and_sets_static_ip_and_mac(runtimes: Runtimes, image: Path) -> None:
     need("podman", "runc", "iptables")
     runtimes.podman("load", "-i", str(image))

@@ -14,7 +14,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, UNSUPPORTED, Call, CniError
+from adapters.shared.docker.container import parse_container
+from adapters.shared.docker.describer import named
 from core.attach.interface_settings import NUMBER_MAX
+from core.containers.names import dns_names
 from core.types import Subnet, address_of, cidr_of, subnet_of
 
 OWN_IPAM_TYPES = ("", "weave-ipam")
@@ -96,6 +99,17 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
         dns=_dns_settings(part(runtime, "dns")) or part(config, "dns"),
         is_runtime_owned=True,
     )
+
+
+def podman_names(call: Call, domain: str) -> tuple[str, ...]:
+    """Return the DNS names of a Podman container; none for a pod, which its cluster names.
+
+    Podman passes its container's name as that of a pod without a namespace.
+    """
+    name = call.arguments.get("K8S_POD_NAME")
+    if not name or call.arguments.get("K8S_POD_NAMESPACE"):
+        return ()
+    return dns_names(named(parse_container({"Id": call.container, "Name": name}), domain), domain)
 
 
 def has_static_addresses(call: Call) -> bool:

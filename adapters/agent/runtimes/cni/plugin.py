@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, Protocol
 
@@ -18,7 +19,7 @@ from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
-from adapters.agent.runtimes.cni.configuration import has_static_addresses, part, wanted
+from adapters.agent.runtimes.cni.configuration import has_static_addresses, part, podman_names, wanted
 from adapters.agent.runtimes.cni.install import InstallError, mark_ready
 from adapters.agent.runtimes.cni.request import (
     BAD_CONFIGURATION,
@@ -108,6 +109,7 @@ class CniPlugin(AgentPart):
     async def _add(self, call: Call) -> dict[str, Any]:
         config, attachment, netns = self._state.config, (call.container, call.ifname), call.netns
         requested, previous_result = wanted(call, config.bridge, config.subnets), part(call.config, "prevResult")
+        requested = replace(requested, names=podman_names(call, config.domain))
         # Validate this before anything is attached.
         part(previous_result, "dns")
         async with self._connector.turns.at(*attachment):

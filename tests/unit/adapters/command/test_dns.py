@@ -66,6 +66,24 @@ def test_removal_is_limited_to_the_given_name(fake_host: FakeHost) -> None:
     ]
 
 
+@pytest.mark.parametrize(
+    ("listed", "printed"),
+    [("ab" * 32, "ab" * 6), ("0" * 63 + "1", "0" * 12), ("default-one",) * 2, ("pid-7",) * 2, ("weave:expose",) * 2],
+)
+def test_every_id_that_ps_prints_names_its_container(fake_host: FakeHost, listed: str, printed: str) -> None:
+    fake_host.agent.responses["GET /ps"] = (
+        f"other 02:00:00:00:00:01 10.32.0.1/12\n{listed} 02:00:00:00:00:02 10.32.0.2/12\n"
+    )
+    dns.add([printed, "-h", "db.weave.local"])
+    dns.remove([printed])
+    assert fake_host.agent.changes == [
+        f"POST /name/{listed} fqdn=db.weave.local&address=10.32.0.2",
+        f"DELETE /name/{listed}?remark=true",
+    ]
+    with pytest.raises(Failure, match="No such container: absent"):
+        dns.add(["absent", "-h", "db.weave.local"])
+
+
 def test_text_record_without_a_container_gets_no_address(fake_host: FakeHost) -> None:
     dns.add(["-h", "db.weave.local", "--txt", "role=primary"])
     assert fake_host.agent.changes == ["POST /name/weave:extern fqdn=db.weave.local&txt=role=primary"]
