@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
@@ -10,9 +11,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.docker.image_world import BUILD_TIMEOUT_S, ROOT
 from tests.docker.swarm_world import SwarmHost, Switch
+from tests.docs.examples import FENCE
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.waiting import eventually
@@ -20,6 +23,7 @@ from tests.support.waiting import eventually
 PLUGIN = "weavenet/net-plugin"
 NETWORK = "across"
 COUNT = 3
+BLOCKS = [text for _, _, text in FENCE.findall((ROOT / "docs/how-to/swarm.md").read_text())]
 
 
 @pytest.fixture(scope="module")
@@ -98,6 +102,25 @@ def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
     eventually(lambda: not any(_tasks(host) for host in swarm))
 
 
+def test_manuals_stack_works_while_the_plugin_is_changed_and_upgraded(swarm: list[SwarmHost]) -> None:
+    first, second, _ = swarm
+    stack = yaml.safe_load(_block("endpoint_mode"))
+    stack["services"]["web"] |= {"image": IMAGE, "command": "httpd -f -h /www", "stop_signal": "SIGKILL"}
+    first.docker("stack", "deploy", "--resolve-image=never", "-c", "-", "shop", data=json.dumps(stack).encode())
+    eventually(lambda: all(_tasks(host, "shop_web") for host in swarm))
+    (task,), address = _tasks(second, "shop_web"), _address(first, "shop_web")
+    eventually(lambda: second.succeeds("busybox", "wget", "-qO-", f"http://{first.address}:8080"))
+    for steps in ("", _block("disable --force"), _block("rm --force")):
+        # The name is this host's own setting.
+        steps = steps.replace("LOG_LEVEL=debug", "LOG_LEVEL=debug 'EXTRA_ARGS=--name 7e:00:00:00:0e:02'")
+        second("sh", "-ec", f"cd {ROOT / 'build'}\n{steps}")
+        eventually(lambda: _is_full_mesh(swarm))
+        eventually(lambda: second.succeeds("docker", "exec", task, "ping", "-c1", "-W1", address))
+        eventually(lambda: second.succeeds("docker", "run", "--rm", "--net", NETWORK, IMAGE, "wget", "-qO-", "web"))
+    first.docker("stack", "rm", "shop")
+    eventually(lambda: not any(_tasks(host, "shop_web") for host in swarm))
+
+
 def test_managed_plugin_works_after_a_docker_daemon_restart(swarm: list[SwarmHost]) -> None:
     first, second, _ = swarm
     second.restart_daemon()
@@ -121,6 +144,11 @@ def _install(host: SwarmHost, number: int) -> None:
     eventually(lambda: host.try_run("docker", "plugin", "enable", PLUGIN).returncode == 0)
 
 
+def _block(words: str) -> str:
+    """Return the block of the manual that contains some words."""
+    return next(text for text in BLOCKS if words in text)
+
+
 def _has_started(host: SwarmHost, name: str) -> bool:
     """Start a container, first removing any that an earlier failed attempt left behind."""
     host.try_run("docker", "rm", "-f", name)
@@ -136,11 +164,11 @@ def _is_full_mesh(swarm: list[SwarmHost]) -> bool:
     return all(_status(host).count(" established ") == COUNT - 1 for host in swarm)
 
 
-def _tasks(host: SwarmHost) -> list[str]:
+def _tasks(host: SwarmHost, service: str = "web") -> list[str]:
     """Return the containers of the service on a host."""
-    return host.docker("ps", "-q", "--filter", "label=com.docker.swarm.service.name=web").split()
+    return host.docker("ps", "-q", "--filter", f"label=com.docker.swarm.service.name={service}").split()
 
 
-def _address(host: SwarmHost) -> str:
+def _address(host: SwarmHost, service: str = "web") -> str:
     address_format = f"{{{{(index .NetworkSettings.Networks {NETWORK!r}).IPAddress}}}}".replace("'", '"')
-    return host.docker("inspect", "-f", address_format, _tasks(host)[0])
+    return host.docker("inspect", "-f", address_format, _tasks(host, service)[0])
