@@ -68,6 +68,7 @@ from datapath.devices import (
     dns_port,
     exposed_addresses,
     libnetwork_veth,
+    runtime_owned,
     tap,
 )
 from datapath.devices.bridge_loops import LoopDetector
@@ -279,7 +280,8 @@ class KernelDriver:
         """Send gratuitous ARP for the addresses of a container on this host. Errors are ignored: without a bridge,
         there are no receivers."""
         with contextlib.suppress(*OPERATING_ERRORS):
-            announce(self._bridge, mac, addresses)
+            if not runtime_owned.has_replaced_mac(self._bridge, mac):
+                announce(self._bridge, mac, addresses)
 
     def remove_all(self) -> None:
         """Remove all objects of ours from the kernel. Raises: OSError."""

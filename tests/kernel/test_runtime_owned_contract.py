@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import select
+import socket
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import NamedTuple
@@ -28,6 +30,7 @@ from tests.kernel.datapath_world import MEMBERSHIP, MTU, Host, Namespace, device
 from tests.support.privileges import why_unprivileged
 
 NUMBER = 7
+ETH_P_ALL = 3
 MAC, OTHER_MAC = "02:00:00:00:02:07", "02:00:00:00:09:09"
 IPV4, IPV6, GATEWAY = "10.32.0.7/12", "fd00:10:32::7/64", "10.32.0.1"
 
@@ -155,6 +158,16 @@ class RealPod(Pod):
         sh("ip", "-n", self._host.name, "link", "del", "vxlan-6784")
         self._host.restart()
 
+    def is_announced(self, mac: str) -> bool:
+        """Return whether the driver sends gratuitous ARP for a MAC address when it is asked to."""
+        with self._host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as capture:
+            self._host.run(lambda: capture.bind(("weave", ETH_P_ALL)))
+            self._host.run(lambda: self._host.driver.announce(mac, (IPV4,)))
+            frames = []
+            while select.select([capture], [], [], 0)[0]:
+                frames.append(capture.recvfrom(14))
+        return any(sender[2] == socket.PACKET_OUTGOING and frame[6:12].hex(":") == mac for frame, sender in frames)
+
     def _ip(self, *args: str) -> str:
         return sh("ip", "-n", self._namespace.name, *args)
 
@@ -253,6 +266,15 @@ def test_changed_pair_is_removed_when_it_is_no_longer_desired(pod: Pod) -> None:
     pod.reconcile()
     take_over(pod)
     pod.reconcile(without=(pod.pair, pod.ipv4, pod.ipv6, pod.up, pod.route))
+
+
+@pytest.mark.parametrize("pod", ["real"], indirect=True)
+@pytest.mark.parametrize(("mac", "is_announced"), [(MAC, True), (OTHER_MAC, False)])
+def test_mac_address_is_announced_only_while_the_interface_has_it(pod: RealPod, mac: str, is_announced: bool) -> None:
+    pod.reconcile()
+    pod.set_link("eth0", mac, MTU)
+    assert pod.is_announced(MAC) == is_announced
+    assert pod.is_announced("02:00:00:00:05:05"), "one that the bridge does not know"
 
 
 def test_bandwidth_limits_change_in_place(pod: Pod) -> None:
