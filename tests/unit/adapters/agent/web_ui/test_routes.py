@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import Awaitable, Callable, Mapping
 
 import pytest
@@ -145,6 +146,18 @@ def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPat
                 await asyncio.sleep(0.05)
 
     run(test)
+
+
+def test_client_that_leaves_before_the_response_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get("/picture/live") as response:
+            for _ in range(8):
+                with socket.create_connection(("127.0.0.1", response.url.port)) as client:
+                    client.sendall(b"GET /picture/live HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                await asyncio.sleep(0.01)
+
+    run(test)
+    assert not caplog.records
 
 
 def test_event_streams_are_closed_on_shutdown() -> None:
