@@ -25,6 +25,9 @@ from adapters.shared.options.dns import options_of
 
 FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 2 * RELAYS_MAX * SOCKETS_PER_RELAY + 256
 """The open file limit. If the hard limit is lower, idle TCP clients are disconnected earlier."""
+COLLECT_AFTER = 10_000
+"""The garbage collector's generation 0 threshold. It exceeds the size of the response cache, so that queries alone
+cause no collection: a full one over half a million records takes most of a second."""
 
 
 def main() -> int:
@@ -34,8 +37,7 @@ def main() -> int:
     with contextlib.suppress(PermissionError):
         # This fails if the process already leads a session, because the agent has started it so.
         os.setsid()
-    # This process creates no reference cycles, and a collection over half a million records would take a second.
-    gc.disable()
+    gc.set_threshold(COLLECT_AFTER)
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (FILES if hard_limit < 0 else min(FILES, hard_limit), hard_limit))
