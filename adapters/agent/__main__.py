@@ -6,6 +6,7 @@ that does not need the agent's code, and removed the password from the command l
 
 from __future__ import annotations
 
+import faulthandler
 import gc
 import pkgutil
 import sys
@@ -41,6 +42,9 @@ def main(args: list[str]) -> int:
 
 
 if __name__ == "__main__":
+    if sys.stderr is not None:
+        # Log a fatal signal such as SIGBUS or SIGSEGV, with the stack of each thread.
+        faulthandler.enable()
     gc.set_threshold(COLLECT_AFTER)
     exit_status = run_program(lambda: main(sys.argv[1:]))
     # Otherwise Python collects all objects before it exits, while the next agent is waiting.

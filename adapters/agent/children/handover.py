@@ -114,7 +114,7 @@ class ChildProcess:
                 stdin=child_end.fileno(),
                 stdout=subprocess.DEVNULL,
                 pass_fds=inherited,
-                env={**helper_environment(os.environ), "PYTHONPATH": path},
+                env={**helper_environment(os.environ), "PYTHONPATH": path, "PYTHONFAULTHANDLER": "1"},
                 # A separate session shields it from the signals that a terminal sends to the agent.
                 start_new_session=True,
             )
