@@ -9,16 +9,18 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from adapters.dns_server.held_queries import HOLD_MS, HeldQueries
-from adapters.dns_server.upstream import IN_FLIGHT_MAX, Upstream
+from adapters.dns_server.upstream import Upstream
 from adapters.dns_server.upstream_query import address_for
 from adapters.dns_server.upstream_sockets import ContainerSockets
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
 from core.defaults import DNS_PORT, DOCKER_DNS_SERVER
 from core.dns.queriers import LocalContainers, Querier, RelayClient
+from core.dns.status import Outcome
 from core.ordered_set import OrderedSet
 
 DOCKER_TIMEOUT_MS = 13_000
@@ -31,15 +33,19 @@ class RelaySockets:
     """The sockets of one relay, with its pending queries."""
 
     def __init__(
-        self, poll: select.epoll, sockets: Sequence[socket.socket], servers: Sequence[str], now_ms: Callable[[], int]
+        self,
+        poll: select.epoll,
+        sockets: Sequence[socket.socket],
+        servers: Sequence[str],
+        now_ms: Callable[[], int],
+        outcomes: Counter[Outcome],
     ) -> None:
         self._owner, self.udp, self.tcp, self._forwarder, *tcp_forwarders = self._sockets = sockets
         self.descriptors = tuple(sock.fileno() for sock in sockets[1:])
         self.servers = tuple((server, DNS_PORT) for server in servers)
         forwarders = ContainerSockets(poll, self._forwarder, tcp_forwarders)
         timeout_ms = DOCKER_TIMEOUT_MS if DOCKER_DNS_SERVER in servers else FALLBACK_TIMEOUT_MS
-        # One program may send many equal queries at once, and Docker's server accepts them.
-        self.upstream = Upstream(poll, timeout_ms, now_ms, forwarders, duplicates_max=IN_FLIGHT_MAX, awaits_tcp=True)
+        self.upstream = Upstream(poll, timeout_ms, now_ms, forwarders, is_relay=True, outcomes=outcomes)
         self.held = HeldQueries(now_ms)
         """The queries that wait until the container is identified."""
         self.querier: Querier | None = None
@@ -80,6 +86,8 @@ class Relays:
         self._closer = ThreadPoolExecutor(1)
         self.by_descriptor: dict[int, RelaySockets] = {}
         self.local = LocalContainers()
+        self.outcomes: Counter[Outcome] = Counter()
+        """The number of queries that all relays have forwarded, including closed ones."""
 
     def __bool__(self) -> bool:
         """Return whether `expire` has work to do."""
@@ -89,7 +97,7 @@ class Relays:
         """Serve a relay on new sockets; none if nothing is diverted any more."""
         old = self._by_key.pop(key, None)
         if sockets:
-            relay = self._by_key[key] = RelaySockets(self._poll, sockets, servers, self._now_ms)
+            relay = self._by_key[key] = RelaySockets(self._poll, sockets, servers, self._now_ms, self.outcomes)
             relay.querier = self._queriers.get(key)
             self.by_descriptor.update(dict.fromkeys(relay.descriptors, relay))
         if old is not None:

@@ -29,6 +29,7 @@ from adapters.dns_server.wire import (
 )
 from core.dns.queriers import Querier, packed_address
 from core.dns.resolution import Referral, Resolution, resolve, resolve_for_addresses
+from core.dns.status import Outcome
 
 
 class Resolver:
@@ -126,6 +127,7 @@ class Resolver:
 
 def _forward(query: bytes, client: Client, upstream: Upstream, servers: tuple[tuple[str, int], ...]) -> bytes | None:
     if not servers:
+        upstream.outcomes[Outcome.NO_RESPONSE] += 1
         return failure(query, SERVFAIL)
     upstream.forward(query, client, servers)
     return None

@@ -6,8 +6,10 @@ Each query gets exactly one response.
 The servers are tried in order. The next server is queried immediately after an error, or after `FAILOVER_MS` without a
 response, because clients give up within seconds. A late response from an earlier server is still accepted.
 
-A positive answer from any server is used at once. A negative answer (NXDOMAIN or NODATA) is held back while a server
-that is listed earlier may still respond, because that server may know private names.
+A positive answer from any server is used at once. A negative answer (NXDOMAIN or NODATA) is held back until every
+server that is listed earlier has had `SILENT_MS` to respond to this query, because that server may know private names.
+This includes a server that is considered down: it may have recovered, or lose only the queries for some names. Only an
+empty AAAA response does not wait for such a server, because it is part of most successful lookups.
 
 A query is forwarded over the transport on which it arrived, because a client uses TCP to get a response that is not
 truncated. If no server answers such a query over TCP, the query is retried over UDP. That may still yield the complete
@@ -19,28 +21,47 @@ A container's relay has only a few TCP sockets. While they are busy, a query is 
 from __future__ import annotations
 
 import select
-from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from adapters.dns_server.equal_queries import DUPLICATES_MAX, EqualQueries, Key, key_of, readdressed
 from adapters.dns_server.upstream_query import Exchange, Target
 from adapters.dns_server.upstream_sockets import HostSockets
-from adapters.dns_server.wire import NOTIMP, NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, TRUNCATED, failure, question_of
+from adapters.dns_server.wire import (
+    AAAA,
+    NOTIMP,
+    NXDOMAIN,
+    RCODE_MASK,
+    REFUSED,
+    SERVFAIL,
+    TRUNCATED,
+    failure,
+    question_of,
+)
+from core.dns.status import Outcome
 from core.ordered_set import OrderedSet
 
-IN_FLIGHT_MAX = 1_024
-"""Maximum concurrent upstream exchanges. At the limit, the oldest is aborted."""
-DUPLICATES_MAX = 64
-"""Maximum pending queries with the same question. More indicate a forwarding loop or a flood."""
+IN_FLIGHT_MAX = 4_096
+"""Maximum concurrent upstream exchanges: enough for 500 lookups of A and AAAA records at four servers.
+
+At the limit, the oldest is aborted.
+"""
+SAME_QUESTION_MAX = 1_024
+"""Maximum pending queries with the same question. More indicate a flood, or a loop that alters the queries."""
 SERVERS_PER_QUERY_MAX = 4
-"""The maximum number of servers tried per query and transport. Stub resolvers use three."""
+"""The number of servers tried per query and transport, in the order of their health."""
+STUB_SERVERS = 3
+"""Stub resolvers use only this many servers, so these are tried in any case."""
 FAILOVER_MS = 500
 """After this time without a response, the next server is queried in parallel."""
 _FINAL, _NEGATIVE, _TRUNCATED_ANSWER, _FAILURE, _NO_ANSWER = range(5)
 """Response quality, best first: final; NXDOMAIN or NODATA; truncated; an error; no response yet."""
+_OUTCOMES = (Outcome.ANSWERED, Outcome.NEGATIVE, Outcome.ANSWERED, Outcome.ERROR, Outcome.NO_RESPONSE)
+"""By quality."""
 SILENT_MS = 1_500
-"""A server is considered down if it has not responded for this long after a query.
+"""A query counts as lost if its server has not responded for this long.
 
 For comparison, musl waits 5 s in total, and unbound 1.9 s.
 """
@@ -48,6 +69,8 @@ UNRESPONSIVE_RETRY_MS = 5_000
 """The interval between probes of a server that is down, while others respond."""
 TRACKED_MAX = 64
 """The maximum number of tracked servers, counting UDP and TCP separately. `resolv.conf` lists fewer."""
+_AUTHORITATIVE, _RECURSION_AVAILABLE = 0x04, 0x80
+"""The AA bit in the third byte of a header, and the RA bit in the fourth."""
 
 
 class Client(Protocol):
@@ -66,6 +89,7 @@ class Client(Protocol):
 class _Query:
     message: bytes
     question: bytes
+    key: Key
     client: Client
     targets: list[tuple[int, Target]]
     """The servers that remain to be tried, in order, each with its rank: its index in `resolv.conf`."""
@@ -95,16 +119,18 @@ class Upstream:
         now_ms: Callable[[], int],
         sockets: HostSockets | None = None,
         *,
-        duplicates_max: int = DUPLICATES_MAX,
-        awaits_tcp: bool = False,
+        is_relay: bool = False,
+        outcomes: Counter[Outcome] | None = None,
     ) -> None:
         """`timeout_ms` is the timeout for each server. `sockets` are by default the host's.
 
-        With `awaits_tcp`, a truncated response or an error is used only after the TCP exchanges have ended.
+        A relay is more patient, because Docker's server can take seconds: it uses a truncated response or an error only
+        after the TCP exchanges have ended, and equal queries wait for a whole timeout. Forwarders may share `outcomes`.
         """
-        self._awaits_tcp = awaits_tcp
+        self.outcomes: Counter[Outcome] = Counter() if outcomes is None else outcomes
+        """The number of finished queries."""
+        self._is_relay = is_relay
         self._sockets = sockets or HostSockets(poll)
-        self._duplicates_max = duplicates_max
         self._poll = poll
         self._timeout_ms = timeout_ms
         self._now_ms = now_ms
@@ -113,6 +139,7 @@ class Upstream:
         self._queue: OrderedSet[_Query] = OrderedSet()
         """The queries that wait for a TCP socket, oldest first."""
         self._same_questions: dict[bytes, int] = {}
+        self._equal: dict[Key, EqualQueries[_Query]] = {}
         self._exchanges: OrderedDict[Exchange, _Query] = OrderedDict()
         """Oldest first.
 
@@ -130,17 +157,21 @@ class Upstream:
     def forward(self, message: bytes, client: Client, servers: tuple[tuple[str, int], ...]) -> None:
         """Forward a query. The client always gets a response: SERVFAIL if no server responds."""
         question, now_ms = question_of(message).lower(), self._now_ms()
-        if self._same_questions.get(question, 0) >= self._duplicates_max:
+        if self._same_questions.get(question, 0) >= SAME_QUESTION_MAX:
+            self.outcomes[Outcome.OVERLOAD] += 1
             client.reply(failure(message, SERVFAIL))
             return
         self._same_questions[question] = self._same_questions.get(question, 0) + 1
-        targets: list[tuple[int, Target]] = []
+        key = key_of(message, is_tcp=client.is_tcp)
+        query = _Query(message, question, key, client, [], now_ms, now_ms + self._timeout_ms)
+        equal = self._equal.setdefault(key, EqualQueries())
+        if len(equal.forwarded) >= DUPLICATES_MAX:
+            failover_ms = FAILOVER_MS * (len(servers[:SERVERS_PER_QUERY_MAX]) - 1)
+            equal.waiting.append((now_ms + failover_ms + (self._timeout_ms if self._is_relay else SILENT_MS), query))
+            return
         for is_tcp in (True, False) if client.is_tcp else (False,):
-            ranks = {(server, is_tcp): len(targets) + rank for rank, server in enumerate(servers)}
-            targets += [
-                (ranks[target], target) for target in self._health.ordered(ranks, now_ms)[:SERVERS_PER_QUERY_MAX]
-            ]
-        query = _Query(message, question, client, targets, now_ms, now_ms + self._timeout_ms)
+            query.targets += self._targets(servers, now_ms, is_tcp=is_tcp)
+        equal.forwarded.append(query)
         self._pending.add(query)
         self._advance(query, now_ms)
         self._serve_queue()
@@ -168,7 +199,18 @@ class Upstream:
                 query.queued.clear()
                 self._queue.discard(query)
             self._advance(query, now_ms)
+        for query in [query for equal in self._equal.values() for query in equal.take_waiting(now_ms)]:
+            self._respond(query, b"", Outcome.NO_RESPONSE)
         self._serve_queue()
+
+    def _targets(
+        self, servers: tuple[tuple[str, int], ...], now_ms: int, *, is_tcp: bool
+    ) -> Iterator[tuple[int, Target]]:
+        """Yield the servers to try over one transport, in order, each with its rank."""
+        ranks = {(server, is_tcp): rank for rank, server in enumerate(servers)}
+        for position, target in enumerate(self._health.ordered(ranks, now_ms)):
+            if position < SERVERS_PER_QUERY_MAX or ranks[target] < STUB_SERVERS:
+                yield ranks[target], target
 
     def _handle_exchange(self, exchange: Exchange, events: int) -> None:
         query = self._exchanges[exchange]
@@ -176,7 +218,8 @@ class Upstream:
         try:
             answer = exchange.handle(events)
         except OSError as error:
-            if isinstance(error, ConnectionError):
+            # ICMP errors are rate-limited, so a closed UDP port leaves most queries without any response.
+            if exchange.is_tcp and isinstance(error, ConnectionError):
                 self._health.record_response(exchange.target)
             self._end_exchange(exchange, query)
             query.next_ms = now_ms
@@ -192,25 +235,30 @@ class Upstream:
 
     def _advance(self, query: _Query, now_ms: int) -> None:
         """Query the next servers that are due. Respond to the client if no better response can be expected."""
-        if query not in self._pending:
-            return
-        while query.quality > _NEGATIVE and query.targets and now_ms >= query.next_ms:
+        if query.quality == _NEGATIVE:
+            query.targets = [it for it in query.targets if self._may_overrule(query, *it, now_ms)]
+        while query in self._pending and _has_due_target(query, now_ms):
             self._try_next_server(query, now_ms)
-        if not any(self._is_awaited(query, exchange, now_ms) for exchange in query.exchanges):
-            if query.quality > _NEGATIVE and (query.targets or query.queued):
-                return
-            self._finish(query)
+        if query not in self._pending or any(self._is_awaited(query, it, now_ms) for it in query.exchanges):
+            return
+        if query.quality <= _NEGATIVE or not (query.targets or query.queued):
+            self._finish(query, _OUTCOMES[query.quality])
 
     def _is_awaited(self, query: _Query, exchange: Exchange, now_ms: int) -> bool:
         """Return whether this server's response is worth waiting for."""
-        age_ms = now_ms - exchange.sent_ms
         if query.quality in (_FINAL, _NO_ANSWER):
             return query.quality == _NO_ANSWER
-        if query.quality > _NEGATIVE:
-            if self._awaits_tcp and exchange.is_tcp:
-                return True
-            return age_ms < FAILOVER_MS or not self._health.is_silent(exchange.target, now_ms)
-        return exchange.rank < query.rank and age_ms < SILENT_MS and not self._health.is_silent(exchange.target, now_ms)
+        # A response to the old port of a repeated query is lost.
+        is_delayed = exchange.is_repeated and not self._health.is_down(exchange.target, exchange.sent_ms)
+        is_recent = now_ms - exchange.sent_ms < (2 * SILENT_MS if is_delayed else SILENT_MS)
+        if query.quality == _NEGATIVE:
+            return is_recent and self._may_overrule(query, exchange.rank, exchange.target, now_ms)
+        return is_recent or (self._is_relay and exchange.is_tcp) or not self._health.is_silent(exchange.target, now_ms)
+
+    def _may_overrule(self, query: _Query, rank: int, target: Target, now_ms: int) -> bool:
+        """Return whether the query's negative answer must wait for this server."""
+        has_no_ipv6 = query.question.endswith(AAAA) and query.answer[3] & RCODE_MASK != NXDOMAIN
+        return rank < query.rank and not (has_no_ipv6 and self._health.is_down(target, now_ms))
 
     def _try_next_server(self, query: _Query, now_ms: int) -> None:
         rank, target = query.targets.pop(0)
@@ -241,16 +289,17 @@ class Upstream:
         if len(self._exchanges) >= IN_FLIGHT_MAX:
             oldest, other = next(iter(self._exchanges.items()))
             self._end_exchange(oldest, other)
-            if other is not query:
-                other.targets.clear()
-                self._advance(other, now_ms)
+            if other in self._pending:
+                # A negative answer from its other servers could be wrong.
+                other.answer, other.quality = b"", _NO_ANSWER
+                self._finish(other, Outcome.OVERLOAD)
         try:
             exchange = self._sockets.begin(target, query.message, rank, now_ms)
         except OSError:
             return
         # Do not wait for a server that is down: query the next one at the same time.
-        is_silent = self._health.is_silent(target, now_ms)
-        query.next_ms = now_ms if is_silent else now_ms + min(FAILOVER_MS, self._timeout_ms)
+        is_down = self._health.is_down(target, now_ms)
+        query.next_ms = now_ms if is_down else now_ms + min(FAILOVER_MS, self._timeout_ms)
         self._health.record_query(target, now_ms)
         self._exchanges[exchange] = query
         query.exchanges.append(exchange)
@@ -258,23 +307,44 @@ class Upstream:
     def _keep_best(self, query: _Query, exchange: Exchange, answer: bytes, now_ms: int) -> None:
         """Keep a response if it is the best so far. After an error or truncation, try the next server at once."""
         quality = _quality(answer, is_tcp=query.client.is_tcp)
-        if (quality, exchange.rank) < (query.quality, query.rank):
+        if _preference(quality, exchange.rank) < _preference(query.quality, query.rank):
             query.answer, query.quality, query.rank = answer, quality, exchange.rank
         if quality > _NEGATIVE:
             query.next_ms = now_ms
 
-    def _finish(self, query: _Query) -> None:
-        self._pending.remove(query)
-        self._queue.discard(query)
+    def _finish(self, query: _Query, outcome: Outcome) -> None:
+        """Respond to a query, and to the equal ones that cannot expect anything better."""
+        equal = self._equal[query.key]
+        finished = list(equal.forwarded) if query.quality == _FINAL else [query]
+        for item in finished:
+            equal.forwarded.remove(item)
+            self._pending.remove(item)
+            self._queue.discard(item)
+        if query.quality == _NEGATIVE or not equal.forwarded:
+            finished += equal.take_waiting()
+        if not equal.forwarded:
+            del self._equal[query.key]
+        # This comes last, because a TCP client may send its next query from within `reply`.
+        for item in finished:
+            self._respond(item, query.answer, outcome)
+
+    def _respond(self, query: _Query, answer: bytes, outcome: Outcome) -> None:
         self._same_questions[query.question] -= 1
         if not self._same_questions[query.question]:
             del self._same_questions[query.question]
-        query.client.reply(query.answer or failure(query.message, SERVFAIL))
+        self.outcomes[outcome] += 1
+        query.client.reply(readdressed(answer, query.message) if answer else failure(query.message, SERVFAIL))
 
     def _end_exchange(self, exchange: Exchange, query: _Query) -> None:
         del self._exchanges[exchange]
         query.exchanges.remove(exchange)
         self._sockets.end(exchange)
+
+
+def _has_due_target(query: _Query, now_ms: int) -> bool:
+    """Return whether another server must be queried now. After a negative answer, all that are left are due."""
+    is_due = query.quality == _NEGATIVE or (query.quality > _NEGATIVE and now_ms >= query.next_ms)
+    return is_due and bool(query.targets)
 
 
 def _quality(answer: bytes, *, is_tcp: bool) -> int:
@@ -283,13 +353,24 @@ def _quality(answer: bytes, *, is_tcp: bool) -> int:
         return _FAILURE
     if answer[2] & TRUNCATED:
         return _TRUNCATED_ANSWER if is_tcp else _FINAL
-    return _NEGATIVE if code == NXDOMAIN or (not code and answer[6:8] == b"\0\0") else _FINAL
+    if code or any(answer[6:8]):
+        return _NEGATIVE if code == NXDOMAIN else _FINAL
+    # Like glibc, take an empty response from a server that is neither authoritative nor recursive for a refusal.
+    is_referral = not (answer[2] & _AUTHORITATIVE or answer[3] & _RECURSION_AVAILABLE or any(answer[10:12]))
+    return _FAILURE if is_referral else _NEGATIVE
+
+
+def _preference(quality: int, rank: int) -> tuple[int, int, int]:
+    """Return a key that sorts the best response first. A truncated answer beats a negative one from a later server."""
+    return _NEGATIVE if quality == _TRUNCATED_ANSWER else quality, rank, quality
 
 
 @dataclass(slots=True)
 class _State:
     unanswered_since_ms: int | None = None
     """When the first query without a response was sent; None if the server has responded since the last query."""
+    retried_ms: int | None = None
+    """When the next query was sent after that one had counted as lost."""
     last_query_ms: int = 0
     """When the last query was sent."""
 
@@ -297,9 +378,9 @@ class _State:
 class Silence:
     """Tracks unresponsive servers, separately for UDP and TCP, and orders the servers for each query.
 
-    Servers are tried in the order of `resolv.conf`. A server that has not responded to anything for `SILENT_MS` is
-    considered down: it comes last, and no query waits for it. Every `UNRESPONSIVE_RETRY_MS`, one query is sent to it
-    and to the next server in parallel, so its recovery is detected without delaying any query.
+    Servers are tried in the order of `resolv.conf`. A server is silent once a query is lost, and down once a later one
+    is lost too, without any response in between. It then comes last. Every `UNRESPONSIVE_RETRY_MS`, one query is sent
+    to it and to the next server in parallel, so its recovery is detected without delaying any query.
     """
 
     def __init__(self) -> None:
@@ -313,14 +394,16 @@ class Silence:
         state.last_query_ms = now_ms
         if state.unanswered_since_ms is None:
             state.unanswered_since_ms = now_ms
+        elif state.retried_ms is None and self.is_silent(target, now_ms):
+            state.retried_ms = now_ms
 
     def record_response(self, target: Target) -> None:
         """Record a response, including an error."""
         if target in self._states:
-            self._states[target].unanswered_since_ms = None
+            self._states[target].unanswered_since_ms = self._states[target].retried_ms = None
 
     def is_silent(self, target: Target, now_ms: int) -> bool:
-        """Return whether a server is considered down."""
+        """Return whether a server has lost a query, and has not responded since."""
         state = self._states.get(target)
         return (
             state is not None
@@ -328,12 +411,17 @@ class Silence:
             and now_ms - state.unanswered_since_ms >= SILENT_MS
         )
 
+    def is_down(self, target: Target, now_ms: int) -> bool:
+        """Return whether a silent server has also lost a later query."""
+        state = self._states.get(target)
+        return state is not None and state.retried_ms is not None and now_ms - state.retried_ms >= SILENT_MS
+
     def ordered(self, targets: Iterable[Target], now_ms: int) -> list[Target]:
         """Return the servers in the order in which to try them."""
         responsive: list[Target] = []
         down: list[Target] = []
         for target in targets:
-            (down if self.is_silent(target, now_ms) else responsive).append(target)
+            (down if self.is_down(target, now_ms) else responsive).append(target)
         down.sort(key=lambda target: self._states[target].last_query_ms)
         if down and now_ms - self._states[down[0]].last_query_ms >= UNRESPONSIVE_RETRY_MS:
             return [down[0], *responsive, *down[1:]]

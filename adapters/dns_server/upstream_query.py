@@ -40,10 +40,14 @@ class Exchange:
         """
         self.target = target
         self.server = server_at(target[0])
-        self.delivered: bytes | OSError | None = None
+        self.delivered: bytes | None = None
         """What has arrived for this exchange on a shared socket."""
+        self.is_refused = False
+        """The shared socket has reported that the server's port is closed."""
         self.refusals = 0
         """How often it has been repeated because the server's port was closed."""
+        self.is_repeated = False
+        """It has been sent again from another port."""
         self.rank = rank
         self.sent_ms = now_ms
         self.id = os.urandom(2)
@@ -90,7 +94,7 @@ class Exchange:
         return select.EPOLLOUT if self._unsent else select.EPOLLIN
 
     def handle(self, events: int) -> bytes:
-        """Handle an epoll event; return the response with the client's ID and question, or nothing if it is incomplete.
+        """Handle an epoll event; return the response, or nothing if it is incomplete.
 
         Raises: OSError if the exchange has failed.
         """
@@ -103,13 +107,11 @@ class Exchange:
         if message[4:6] == b"\0\0" and message[2] & TRUNCATED:
             # Clients ignore a response without their question, and so would not retry over TCP.
             return self._query[:2] + message[2:4] + failure(self._query, 0)[4:]
-        end = HEADER_SIZE + (len(self._question) if message[4:6] == b"\0\1" else 0)
-        # Echo the question in the client's letter case, because some clients verify it (0x20 encoding).
-        return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
+        return message
 
     def _receive_udp(self) -> bytes:
-        if isinstance(self.delivered, OSError):
-            raise self.delivered
+        if self.is_refused:
+            raise ConnectionRefusedError
         message = self.socket.recv(TCP_SIZE_MAX) if self.delivered is None else self.delivered
         return message if self._is_response(message) else b""
 

@@ -135,7 +135,7 @@ class ContainerSockets(HostSockets):
             self._unconfirmed.pop(server, None)
             for exchange in tuple(self._by_id.values()):
                 if exchange.server == server and self._by_id.get(exchange.id) is exchange:
-                    exchange.delivered = ConnectionRefusedError()
+                    exchange.is_refused = True
                     yield exchange
 
     def end(self, exchange: Exchange) -> None:
@@ -174,6 +174,7 @@ class ContainerSockets(HostSockets):
         _disconnect(self._udp)
         self._unconfirmed.clear()
         for exchange in self._by_id.values():
+            exchange.is_repeated = True
             # If the server has become unreachable, the exchange times out.
             with contextlib.suppress(OSError):
                 exchange.send_on_shared_socket()

@@ -48,6 +48,8 @@ TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""
 REST_MS = 4_900
 """The additional delay while no query is pending, because nothing can time out then."""
+COUNTERS_MS = 1_000
+"""The minimum interval between two reports of the counters, because each wakes the agent."""
 LEAVE_MS = 10_000
 """The drain timeout of a replaced worker, which equals the TCP idle timeout."""
 CONTROL_SIZE = 8_192
@@ -91,7 +93,8 @@ class Worker:
         self._relays = Relays(self._poll, _now_ms)
         self._resolver = Resolver(self._new_table(), self._upstream, self._held, self._relays)
         self._clients = TcpClients(self._poll, _now_ms)
-        self._sent_status = b""
+        self._sent_status = self._sent_counters = b""
+        self._next_counters_ms = 0
         self._next_tick_ms = 0
         self._drain_deadline_ms = 0
         """The drain deadline after this worker has been replaced; 0 until then."""
@@ -188,7 +191,7 @@ class Worker:
         self._disconnect()
         agent.setblocking(False)
         self._agent, self._messages, self._next_table = agent, unpacker(), None
-        self._sent_status, self._received = b"", []
+        self._sent_status, self._sent_counters, self._received = b"", b"", []
         self._poll.register(agent, select.EPOLLIN)
         self._next_tick_ms = 0
 
@@ -272,6 +275,7 @@ class Worker:
         # If the agent's socket is full, the next tick tries again.
         with contextlib.suppress(OSError):
             self._send_status(self._agent)
+            self._send_counters(self._agent)
 
     def _send_status(self, agent: socket.socket) -> None:
         """Send the status to the agent if it has changed. Raises: OSError."""
@@ -280,6 +284,15 @@ class Worker:
         if status != self._sent_status:
             agent.send(status)
             self._sent_status = status
+
+    def _send_counters(self, agent: socket.socket) -> None:
+        """Send the counters to the agent if they have changed, and are due. Raises: OSError."""
+        if _now_ms() < self._next_counters_ms:
+            return
+        counters = packed(["forwarded", dict(self._upstream.outcomes + self._relays.outcomes)])
+        if counters != self._sent_counters:
+            agent.send(counters)
+            self._sent_counters, self._next_counters_ms = counters, _now_ms() + COUNTERS_MS
 
     def _new_table(self) -> Table:
         return Table(self._options.domain, self._options.ttl_s, int(time.time()))

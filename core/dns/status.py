@@ -3,12 +3,23 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import StrEnum
 
 from core.containers.description import READY
 from core.types import Address, PeerName
 
 STARTING = "it is starting"
 """The only `problem` of the DNS server process that is not a failure."""
+
+
+class Outcome(StrEnum):
+    """How a forwarded query has ended."""
+
+    ANSWERED = "answered"
+    NEGATIVE = "negative"
+    ERROR = "error"
+    NO_RESPONSE = "no_response"
+    OVERLOAD = "overload"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,3 +65,5 @@ class DnsServerStatus:
     """The whole process has failed, not just one listener."""
     has_only_yielded: bool = False
     """The only problem is that it leaves port 53 of some addresses to another DNS server, as it is meant to."""
+    forwarded: tuple[tuple[Outcome, int], ...] = ()
+    """The number of forwarded queries since its process started."""

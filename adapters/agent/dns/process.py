@@ -33,7 +33,7 @@ from adapters.shared.dns.sockets import SocketAddress, host_port_text
 from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_NO_RECURSION_ADDRESS
 from core.dns.answer_types import NETWORK_KEY_PREFIX, NameAnswers
-from core.dns.status import STARTING, DnsServerStatus
+from core.dns.status import STARTING, DnsServerStatus, Outcome
 from core.effects import Effect, ServeNames
 from core.events import DnsServerStarted
 from core.log_level import LogLevel, WriteLog
@@ -97,6 +97,7 @@ class DnsServerProcess(AgentPart):
         self._hold_until_s = self._asyncio.time() + START_HOLD_S
         self._problem = STARTING
         """What is wrong with the worker."""
+        self._forwarded: Mapping[str, int] = {}
 
     @property
     def status(self) -> DnsServerStatus:
@@ -107,6 +108,7 @@ class DnsServerProcess(AgentPart):
             "; ".join(filter(None, (self._problem, self._listeners.problem))),
             has_failed=self._problem not in ("", STARTING),
             has_only_yielded=self._listeners.has_only_yielded and not self._problem,
+            forwarded=tuple((outcome, self._forwarded.get(outcome, 0)) for outcome in Outcome),
         )
 
     @property
@@ -282,8 +284,11 @@ class DnsServerProcess(AgentPart):
             self._on_worker_failure("its process died")
             return
         self._messages.feed(data)
-        for _, is_serving, left_out in self._messages:
-            self._is_serving = is_serving
+        for kind, *values in self._messages:
+            if kind == "forwarded":
+                (self._forwarded,) = values
+                continue
+            self._is_serving, left_out = values
             self._problem = f"{left_out} DNS names exceed the server's capacity and are not served" if left_out else ""
             self._is_update_due.set()
 

@@ -32,7 +32,7 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.control import WithSockets, packed
 from adapters.shared.dns.relay import IDENTIFY_S, RELAYS_MAX, TCP_FORWARDERS, Relay, relay_of
-from adapters.shared.dns.sockets import open_sockets
+from adapters.shared.dns.sockets import enlarge_buffers, open_sockets
 from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
 from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
@@ -269,6 +269,8 @@ class Relays(AgentPart):
             sockets = [udp, tcp]
             for kind in (socket.SOCK_DGRAM, *[socket.SOCK_STREAM] * TCP_FORWARDERS):
                 sockets.append(on_error.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK)))
+                if kind == socket.SOCK_DGRAM:
+                    enlarge_buffers(sockets[-1])
                 if family == socket.AF_INET6:
                     sockets[-1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
                 elif DOCKER_DNS_SERVER in servers:

@@ -54,6 +54,11 @@ HOST_METRICS = {
     "weave_facts": Definition("Number of live facts stored, from all peers."),
     "weave_dns_entries": Definition("Number of DNS entries registered on this host."),
     "weave_dns_withheld": Definition("Number of DNS entries withheld because their host is unreachable."),
+    "weave_dns_forwarded_queries_total": Definition(
+        "Queries forwarded to other DNS servers: `answered`, `negative` (NXDOMAIN or no data), `error` (such as "
+        "SERVFAIL or REFUSED), `no_response`, or `overload` (rejected at a limit).",
+        ("outcome",),
+    ),
     "weave_services": Definition("Number of services in the network."),
     "weave_services_silent": Definition("Number of services without a healthy endpoint."),
     "weave_service_endpoints": Definition("Number of healthy service endpoints."),
@@ -189,6 +194,8 @@ def _host_samples(status: Status) -> Iterator[Sample]:
     yield "weave_facts", (), status.facts
     yield "weave_dns_entries", (), sum(entry.peer == status.config.peer for entry in status.names)
     yield "weave_dns_withheld", (), sum(not entry.is_served for entry in status.names)
+    for outcome, count in () if status.server is None else status.server.forwarded:
+        yield "weave_dns_forwarded_queries_total", (outcome.value,), count
     yield "weave_services", (), len(status.services)
     yield "weave_services_silent", (), sum(not service.answering for service in status.services)
     yield "weave_service_endpoints", (), sum(service.answering for service in status.services)

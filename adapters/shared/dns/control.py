@@ -11,7 +11,11 @@ The agent sends these types of message:
     client              The key and the container of a relay.
     relays              The keys of all relays, after the agent has sent them again, and the allocation range.
 
-The DNS server sends only `status`: whether it is serving, and how many DNS names it has dropped at its record limit.
+The DNS server sends these:
+
+    status              Whether it is serving, and how many DNS names it has dropped at its record limit.
+    forwarded           The number of forwarded queries since it started, by outcome.
+
 Both ends run the same version, so an invalid message is a bug.
 """
 

@@ -11,9 +11,10 @@ import errno
 import os
 import socket
 
-BACKLOG = 256
-RECEIVE_BUFFER = 1024 * 1024
-"""SO_RCVBUF, in bytes: it queues queries while the server is busy. The kernel may cap it."""
+BACKLOG = 1_024
+BUFFER_SIZE = 1024 * 1024
+"""The buffers of a UDP socket, in bytes: enough for a burst of 2,000 small datagrams."""
+SO_SNDBUFFORCE, SO_RCVBUFFORCE = 32, 33
 IP_FREEBIND = 15
 """Allows binding to an address that is not assigned yet; it applies to both address families. Source: ip(7)."""
 
@@ -41,7 +42,7 @@ def open_sockets(address: SocketAddress, *, may_be_missing: bool = False) -> tup
     with contextlib.ExitStack() as on_error:
         udp = on_error.enter_context(socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
         tcp = on_error.enter_context(socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
-        udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER)
+        enlarge_buffers(udp)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         for sock in (udp, tcp):
             if family == socket.AF_INET6:
@@ -51,6 +52,19 @@ def open_sockets(address: SocketAddress, *, may_be_missing: bool = False) -> tup
         tcp.listen(BACKLOG)
         on_error.pop_all()
     return udp, tcp
+
+
+def enlarge_buffers(udp: socket.socket) -> None:
+    """Let a socket hold a burst of queries or responses.
+
+    The send buffer matters too: datagrams for a dead neighbour count against it while they wait for ARP.
+    """
+    for forced, capped in ((SO_SNDBUFFORCE, socket.SO_SNDBUF), (SO_RCVBUFFORCE, socket.SO_RCVBUF)):
+        try:
+            udp.setsockopt(socket.SOL_SOCKET, forced, BUFFER_SIZE)
+        except PermissionError:
+            # Without CAP_NET_ADMIN, the limit of `net.core` applies, which is 208 kB on most hosts.
+            udp.setsockopt(socket.SOL_SOCKET, capped, BUFFER_SIZE)
 
 
 def socket_address(address: tuple[str, int]) -> tuple[str, int] | tuple[str, int, int, int]:

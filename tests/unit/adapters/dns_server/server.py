@@ -78,9 +78,11 @@ def query_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
 
 
 @contextmanager
-def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_ms: int = 5_000) -> Iterator[Server]:
-    """Run a DNS server process on a free port."""
-    options = ServerOptions(host=host, port=free_port(host), resolv_conf=resolv_conf, timeout_ms=timeout_ms)
+def running(
+    resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", port: int = 0, timeout_ms: int = 5_000
+) -> Iterator[Server]:
+    """Run a DNS server process, by default on a free port."""
+    options = ServerOptions(host=host, port=port or free_port(host), resolv_conf=resolv_conf, timeout_ms=timeout_ms)
     control, child_end = socket.socketpair()
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     command = (sys.executable, "-m", "adapters.dns_server", options.to_text())

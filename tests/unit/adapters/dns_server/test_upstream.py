@@ -12,8 +12,9 @@ from pathlib import Path
 
 from dnslib import RR, A, DNSRecord
 
+from adapters.dns_server.equal_queries import DUPLICATES_MAX
 from adapters.dns_server.tcp_server import WAITING_MAX
-from adapters.dns_server.upstream import DUPLICATES_MAX, IN_FLIGHT_MAX
+from adapters.dns_server.upstream import IN_FLIGHT_MAX
 from adapters.dns_server.wire import REFUSED, SERVFAIL, UDP_SIZE_MIN, failure
 from tests.unit.adapters.dns_server.server import Server, host_answers, query_tcp, running
 
@@ -174,7 +175,7 @@ def test_unresponsive_upstreams_cause_servfail_but_do_not_block_local_queries(tm
             assert query_tcp(client, QUERY)[0][3] & 0x0F == SERVFAIL
 
 
-def test_duplicate_queries_beyond_the_limit_get_servfail(tmp_path: Path) -> None:
+def test_equal_queries_beyond_the_limit_are_not_forwarded(tmp_path: Path) -> None:
     with (
         server_with_upstreams(tmp_path, silent) as (server, (upstream,)),
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client,

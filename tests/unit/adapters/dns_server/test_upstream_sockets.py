@@ -19,7 +19,7 @@ from tests.unit.adapters.dns_server.in_process import Clock, question, result_of
 from tests.unit.adapters.dns_server.server import free_port
 
 TIMEOUT_MS = 5_000
-COMPLETE, TRUNCATED = b"\x81\x80", b"\x83\x80"
+COMPLETE, TRUNCATED, NXDOMAIN = b"\x81\x80", b"\x83\x80", b"\x81\x83"
 
 
 @dataclass
@@ -69,7 +69,7 @@ class Forwarder:
             for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM)
         )
         self.upstream = Upstream(
-            self._poll, TIMEOUT_MS, self.clock, ContainerSockets(self._poll, udp, [tcp]), awaits_tcp=True
+            self._poll, TIMEOUT_MS, self.clock, ContainerSockets(self._poll, udp, [tcp]), is_relay=True
         )
 
     def server(self, address: tuple[str, int] = ("127.0.0.1", 0)) -> socket.socket:
@@ -246,3 +246,56 @@ def test_refused_query_is_repeated_from_new_ports(forwarder: Forwarder, stale_po
     respond(server)
     forwarder.handle_events()
     assert result_of(client.response) == "NOERROR"
+
+
+def test_truncated_answer_is_not_overruled_by_the_nxdomain_of_a_later_server(forwarder: Forwarder) -> None:
+    (udp, tcp), public = forwarder.server_with_tcp(), forwarder.server()
+    forwarder.forward("first.example", udp.getsockname(), is_tcp=True)
+    client = forwarder.forward("private.example", udp.getsockname(), public.getsockname(), is_tcp=True)
+    respond(udp, TRUNCATED)
+    forwarder.handle_events()
+    respond(public, NXDOMAIN)
+    for _ in range(2):
+        forwarder.respond_over_tcp(tcp)
+    assert client.response[2:4] == COMPLETE
+
+
+def test_response_that_is_lost_with_the_old_port_does_not_hide_a_private_name(forwarder: Forwarder) -> None:
+    private, public = forwarder.server(), forwarder.server()
+    forwarder.forward("lost.example", private.getsockname())
+    forwarder.wait(TIMEOUT_MS - 2 * FAILOVER_MS)
+    client = forwarder.forward("private.example", private.getsockname(), public.getsockname())
+    forwarder.wait(FAILOVER_MS)
+    respond(public, NXDOMAIN)
+    forwarder.handle_events()
+    for _ in range(2):
+        private.recv(512)
+    forwarder.wait(FAILOVER_MS)
+    forwarder.wait(SILENT_MS - 1)
+    respond(private)
+    forwarder.handle_events()
+    assert result_of(client.response) == "NOERROR"
+
+
+def test_server_whose_port_stays_closed_is_skipped(forwarder: Forwarder) -> None:
+    closed, second = forwarder.server(), forwarder.server()
+    addresses = closed.getsockname(), second.getsockname()
+    closed.close()
+    for _ in range(2):
+        forwarder.forward("refused.example", *addresses)
+        forwarder.handle_events()
+        respond(second)
+        forwarder.wait(SILENT_MS)
+    forwarder.forward("next.example", *addresses)
+    assert select.select([second], [], [], 0)[0], "the query does not wait for an ICMP error, which may not come"
+
+
+def test_empty_response_of_a_server_without_recursion_counts_as_a_refusal(forwarder: Forwarder) -> None:
+    first, second = forwarder.server(), forwarder.server()
+    client = forwarder.forward("referred.example", first.getsockname(), second.getsockname())
+    respond(first, b"\x81\x00")
+    forwarder.handle_events()
+    assert not client.response
+    respond(second)
+    forwarder.handle_events()
+    assert client.response[2:4] == COMPLETE

@@ -20,11 +20,22 @@ def test_upstream_is_marked_unresponsive_after_a_timeout_until_it_responds() -> 
     assert not silence.is_silent((FIRST, True), 9_000), "TCP is tracked separately"
 
 
+def test_upstream_is_down_only_after_a_later_query_is_lost_too() -> None:
+    silence, target = Silence(), ALL[0]
+    for at_ms in (0, 1, SILENT_MS - 1):
+        silence.record_query(target, at_ms)
+    assert silence.ordered(ALL, 60_000) == list(ALL)
+    silence.record_query(target, 60_000)
+    assert not silence.is_down(target, 60_000 + SILENT_MS - 1)
+    assert silence.is_down(target, 60_000 + SILENT_MS)
+
+
 def test_unresponsive_upstreams_are_tried_last_and_retried_periodically() -> None:
     silence = Silence()
     assert silence.ordered(ALL, 0) == list(ALL)
-    silence.record_query(ALL[0], 0)
-    silence.record_query(ALL[1], 100)
+    for at_ms in (-SILENT_MS, 0):
+        silence.record_query(ALL[0], at_ms)
+        silence.record_query(ALL[1], at_ms + 100)
     assert silence.ordered(ALL, 100 + SILENT_MS) == [ALL[2], ALL[0], ALL[1]]
     assert silence.ordered(ALL, UNRESPONSIVE_RETRY_MS) == [ALL[0], ALL[2], ALL[1]]
     silence.record_query(ALL[0], UNRESPONSIVE_RETRY_MS)

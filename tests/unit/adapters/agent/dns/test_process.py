@@ -193,6 +193,35 @@ async def hand_over(directory: Path, second_options: Callable[[ServerOptions], S
     return before, after
 
 
+def test_fatal_signal_of_the_dns_server_is_logged(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    async def scenario() -> None:
+        agent = Agent(tmp_path, free_options())
+        await until(lambda: not agent.server.status.problem)
+        assert agent.server.pid is not None
+        os.kill(agent.server.pid, signal.SIGBUS)
+        await until(lambda: agent.record_requests == 2)
+        await agent.stop(is_final=True)
+
+    asyncio.run(scenario())
+    assert "Fatal Python error: Bus error" in capfd.readouterr().err
+
+
+def test_forwarded_queries_are_counted_and_the_next_agent_gets_the_counts(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        options = free_options()
+        first = Agent(tmp_path, options)
+        await until(lambda: not first.server.status.problem)
+        with socket.socket(type=socket.SOCK_DGRAM) as client:
+            client.sendto(DNSRecord.question("example.com").pack(), (options.host, options.port))
+            await until(lambda: ("no_response", 1) in first.server.status.forwarded)
+        await first.stop()
+        second = Agent(tmp_path, options)
+        await until(lambda: ("no_response", 1) in second.server.status.forwarded)
+        await second.stop(is_final=True)
+
+    asyncio.run(scenario())
+
+
 def test_restarted_agent_adopts_the_running_dns_server(tmp_path: Path) -> None:
     before, after = asyncio.run(hand_over(tmp_path, lambda options: options))
     assert before == after

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from adapters.agent.http.metrics import Metrics
+from core.dns.status import DnsServerStatus, Outcome
 from core.health.diagnostic import warning
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
@@ -50,6 +51,12 @@ def test_problems_are_counted_by_kind_and_warnings_are_no_alarms() -> None:
     lines = Metrics().text(replace(snapshot(), problems=tuple(problems)), problems, Counters()).decode().splitlines()
     assert 'weave_problems{check="containers",kind="container-unhealthy",level="warning"} 2' in lines
     assert "weave_alarms 0" in lines
+
+
+def test_forwarded_dns_queries_are_counted_by_outcome() -> None:
+    status = replace(snapshot(), server=DnsServerStatus((), (), forwarded=((Outcome.NO_RESPONSE, 3),)))
+    lines = Metrics().text(status, (), Counters()).decode().splitlines()
+    assert 'weave_dns_forwarded_queries_total{outcome="no_response"} 3' in lines
 
 
 def test_path_changes_are_counted_by_peer_and_kind() -> None:
