@@ -61,7 +61,7 @@ system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gc
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
     gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl dpkg-source:dpkg-dev
-    ssh:openssh-client sshd:openssh-server systemd-analyze:systemd"
+    ssh:openssh-client sshd:openssh-server systemd-analyze:systemd mkfs.btrfs:btrfs-progs"
 # User-Mode Linux exists only for x86-64; elsewhere the tests in a guest kernel are skipped.
 guest=
 [ "$(uname -m)" != x86_64 ] || guest=linux.uml:user-mode-linux

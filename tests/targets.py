@@ -93,6 +93,7 @@ TARGETS = {
         # Other kernels, distributions and libraries, and the benchmarks.
         "tests/compatibility/",
         "tests/docker/versions/test_newest_docker.py::test_library_dependent_tests",
+        "tests/kernel/agents/test_full_btrfs.py::test_fatal_signal",
         "tests/kernel/bpf/test_network_policy_ipvs.py",
         "tests/kernel/checks/test_foreign_rules.py::test_further_ruleset",
         "tests/kernel/devices/test_neighbour_table.py",
@@ -131,6 +132,7 @@ TARGETS = {
         "tests/sim/test_dask_cluster.py",
         # Floods, large networks and many seeds.
         "tests/kernel/agents/test_host_turnover.py",
+        "tests/kernel/dns/test_same_as_glibc.py",
         "tests/kernel/sleeve/test_hostile_datagrams.py",
         "tests/kubernetes/test_idle_connections.py",
         "tests/sim/test_conflicting_rings.py",

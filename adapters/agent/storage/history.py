@@ -17,6 +17,7 @@ from pathlib import Path
 import msgpack
 
 from adapters.agent.storage.sqlite_tables import ignore_strict, typed
+from adapters.shared.wal_index import convert_index, create_index
 from core.effects import Persist
 from core.ordered_set import OrderedSet
 from crdt.fact import Delta, Origin
@@ -86,6 +87,8 @@ class History:
 
     def begin(self, heads: Heads, at_ms: int) -> None:
         """Open or create the file after a start. `heads` are the streams of the journal."""
+        # Later, the agent's readers may have connections.
+        convert_index(self._path)
         for _ in range(2):
             # If the file is damaged, the first attempt deletes it and the second one creates a new one.
             self.problem = ""
@@ -254,6 +257,7 @@ class History:
             return
         self._path.touch(mode=0o600)
         ignore_strict(self._path, APPLICATION_ID)
+        create_index(self._path)
         database = sqlite3.connect(self._path, timeout=0.5, isolation_level=None, check_same_thread=False)
         try:
             self._database = database

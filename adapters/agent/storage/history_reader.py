@@ -22,6 +22,7 @@ import msgpack
 
 from adapters.agent.storage.history import check_schema
 from adapters.agent.storage.sqlite_tables import typed
+from adapters.shared.wal_index import create_index
 from core.types import utc_text
 from core.views.why.history import HistoryFact
 from crdt.fact import STREAM_FACTS_MAX, Delta, Fact, Origin, StreamHead
@@ -228,6 +229,7 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
         raise HistoryError(
             f"there is no history at {path}: the agent has not run yet, or was launched with --history-size 0"
         )
+    create_index(path)
     try:
         database = sqlite3.connect(f"file:{path}?mode=ro", uri=True, isolation_level=None)
         try:

@@ -23,6 +23,7 @@ from urllib.parse import quote
 
 from adapters.agent.part import StartError
 from adapters.agent.storage.sqlite_tables import ignore_strict, is_typed, with_strict, without_strict
+from adapters.shared.wal_index import convert_index, create_index
 from core.config import Recovered
 from core.effects import Persist
 from core.types import PeerName
@@ -394,6 +395,7 @@ def _create(path: Path) -> None:
     # The file must exist before SQLite opens it: then the write-ahead log gets the same mode.
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     path.chmod(0o600)
+    convert_index(path)
 
 
 def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tuple[str, ...]) -> OpenedJournal:
@@ -405,6 +407,7 @@ def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tup
     file = None
     try:
         ignore_strict(path, APPLICATION_ID)
+        create_index(path)
         file = JournalFile(path)
         _check_schema(path, file._database)
         opened = file.recover(peer, new_incarnation, notes)
