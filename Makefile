@@ -6,7 +6,7 @@ PY := $(VENV)/bin/python
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: test test-system test-compatibility test-machines test-migration test-full-node test-passwords test-release
-.PHONY: soak chaos lint coverage
+.PHONY: soak chaos endurance lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
 .PHONY: demo demo-sim demo-compose play
 .PHONY: setup privileges constraints kubernetes bench mutants bpf docs image deb docker-plugin release clean
@@ -116,6 +116,12 @@ chaos: privileges $(READY)-test
 	$(PY) -m tests.chaos --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED)) \
 		$(if $(ROUNDS),--rounds=$(ROUNDS)) $(if $(DOCKER),--docker=$(DOCKER)) \
 		$(if $(FEATURES),--features=$(FEATURES)) $(if $(FAULTS),--faults=$(FAULTS))
+
+# Three real hosts under steady use for MINUTES: nothing may break or grow. ENCRYPTED=no tests the fast datapath, and
+# WEAVE_COMMAND is the `weave` of another installation. Needs root.
+endurance: privileges $(READY)-test
+	$(PY) -m tests.endurance --minutes=$(MINUTES) $(if $(ENCRYPTED),--encrypted=$(ENCRYPTED)) \
+		$(if $(WEAVE_COMMAND),--weave=$(WEAVE_COMMAND))
 
 # 110 pods on one node, and an agent that restarts while pods come and go. Not in CI.
 test-full-node: privileges kubernetes

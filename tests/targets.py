@@ -130,7 +130,8 @@ TARGETS = {
         "tests/docs/test_service_recipes.py",
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/sim/test_dask_cluster.py",
-        # Floods, large networks and many seeds.
+        # Floods, large networks, long runs and many seeds.
+        "tests/endurance/",
         "tests/kernel/agents/test_host_turnover.py",
         "tests/kernel/dns/test_same_as_glibc.py",
         "tests/kernel/sleeve/test_hostile_datagrams.py",
@@ -165,6 +166,7 @@ OLDER_VERSIONS = {
 """The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
 
 LONG = (
+    "tests/endurance/test_short_run.py",
     "tests/docker/versions/test_compose_up.py",
     "tests/docker/versions/test_compose_up_data.py",
     "tests/docker/versions/test_compose_up_transfer.py",
@@ -198,6 +200,7 @@ LONG = (
     "tests/compatibility/test_kernel_5_10.py",
     "tests/compatibility/test_library_versions.py",
     "tests/kernel/ipsec/test_esp.py",
+    "tests/kernel/dns/test_same_as_glibc.py",
 )
 """The slowest files of each target. They start first, because one that started last would keep running alone."""
 

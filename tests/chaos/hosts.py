@@ -1,4 +1,4 @@
-"""Two hosts with Docker and an agent, and the router between them, which is also their DNS server and their NAT."""
+"""Hosts with Docker and an agent, and the router between them, which is also their DNS server and their NAT."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Host:
 
     @property
     def address(self) -> str:
-        return f"198.18.{HOSTS.index(self.name) + 1}.2"
+        return f"198.18.{self.name.removeprefix('host')}.2"
 
     @property
     def namespace(self) -> Namespace:
@@ -174,7 +174,9 @@ class Cluster:
 
 
 @contextmanager
-def boot(docker: str, directory: Path, features: Sequence[str], previous_host: str | None) -> Iterator[Cluster]:
+def boot(
+    docker: str, directory: Path, features: Sequence[str], previous_host: str | None, names: Sequence[str] = HOSTS
+) -> Iterator[Cluster]:
     """Run the machines, without agents, and leave their logs in `directory`. `docker` is one of `DOCKERS`."""
     with ExitStack() as stack:
         router, hosts = Router(), {}
@@ -182,7 +184,7 @@ def boot(docker: str, directory: Path, features: Sequence[str], previous_host: s
         router.spawn(sys.executable, "-c", DNS_SERVER, EXTERNAL, log=directory / "dns.log")
         if "nat" in features:
             router("nft", "-f", "-", data=NAT.encode())
-        for name in HOSTS:
+        for name in names:
             (directory / name).mkdir()
             machine = unstarted_host(docker, directory / name)
             machine.name += name

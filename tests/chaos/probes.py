@@ -50,13 +50,13 @@ class Namespace:
 
     def ping(self, address: str) -> None:
         """Send one echo request, and wait for the reply. Raises: OSError."""
-        with self._socket(socket.SOCK_DGRAM, socket.IPPROTO_ICMP) as sock:
+        with self.open_socket(socket.SOCK_DGRAM, socket.IPPROTO_ICMP) as sock:
             sock.sendto(ECHO_REQUEST, (address, 0))
             sock.recv(len(ECHO_REQUEST))
 
     def connects(self, address: str, port: int, timeout_s: float) -> bool:
         """Return whether a TCP connection is established in time, or refused in time if the port is `CLOSED_PORT`."""
-        with self._socket(socket.SOCK_STREAM) as sock:
+        with self.open_socket(socket.SOCK_STREAM) as sock:
             sock.settimeout(timeout_s)
             return sock.connect_ex((address, port)) == (errno.ECONNREFUSED if port == CLOSED_PORT else 0)
 
@@ -65,7 +65,7 @@ class Namespace:
         servers = re.findall(r"^nameserver (\S+)", (self.root / "etc/resolv.conf").read_text(), re.MULTILINE)
         if not servers:
             raise OSError("resolv.conf lists no server")
-        with self._socket(socket.SOCK_DGRAM) as sock:
+        with self.open_socket(socket.SOCK_DGRAM) as sock:
             sock.connect((servers[0], 53))
             sock.send(DNSRecord.question(name).pack())
             response = DNSRecord.parse(sock.recv(4096))
@@ -73,11 +73,12 @@ class Namespace:
             raise OSError(RCODE[response.header.rcode])
         return sorted(str(record.rdata) for record in response.rr if record.rtype == QTYPE.A)
 
-    def _socket(self, kind: int, protocol: int = 0) -> socket.socket:
+    def open_socket(self, kind: int, protocol: int = 0, family: int = socket.AF_INET) -> socket.socket:
+        """Return a new socket with a timeout."""
         with open("/proc/thread-self/ns/net") as own, (self.process / "ns/net").open() as other:
             _enter(other.fileno())
             try:
-                sock = socket.socket(socket.AF_INET, kind, protocol)
+                sock = socket.socket(family, kind, protocol)
             finally:
                 _enter(own.fileno())
         sock.settimeout(RESPONSE_TIMEOUT_S)

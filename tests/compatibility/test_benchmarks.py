@@ -22,7 +22,6 @@ IN_SUITE = re.findall(r"^from bench\.(\w+) import", (ROOT / "bench/run.py").read
 IN_GUEST = "instruction_counts"
 SIMULATED = ("ageing_network", "large_network")
 ARGUMENTS = {
-    "ageing_agents": ("8",),
     "by_ipv6": ("1",),
     "large_network": ("33", "6 nats", "6 upgrade"),
     "many_agents": ("3",),
