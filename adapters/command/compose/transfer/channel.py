@@ -62,6 +62,11 @@ class Channel:
         self._is_within_frame = False
         os.set_blocking(write_fd, False)
 
+    @property
+    def unread(self) -> bytes:
+        """The input that has arrived, but has not been used."""
+        return bytes(self._input)
+
     def greet(self) -> None:
         """Announce our version, and start the heartbeats."""
         self._write(b"%s%d\n" % (GREETING, VERSION))

@@ -16,6 +16,9 @@ from adapters.shared.command_line import Failure
 RECEIVER = "weave compose-up --receive"
 DESTINATION = re.compile(r"(?!-)(?P<user>[^:/]+@)?(?:\[(?P<address>[^]]+)]|(?P<name>[^:/@[]+)):(?P<directory>.+)", re.S)
 SSH_FAILED, COMMAND_NOT_FOUND = 255, 127
+OPTIONS = ("-T", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
+"""Like `scp`, this disables the settings that the user has made for interactive sessions."""
+SHOWN_LINES_MAX = 5
 EXIT_S = 5
 """How long `ssh` may take to exit after the session has ended."""
 
@@ -39,7 +42,7 @@ def parse_destination(text: str) -> Destination | None:
 @contextlib.contextmanager
 def connect(host: str) -> Iterator[Channel]:
     """Yield a channel to the receiver, whose standard error is ours. Raises: Failure."""
-    command = ("ssh", "-T", "--", host, RECEIVER)
+    command = ("ssh", *OPTIONS, "--", host, RECEIVER)
     try:
         process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     except OSError as error:
@@ -62,7 +65,8 @@ def _exchange_greetings(channel: Channel, process: subprocess.Popen[bytes]) -> N
         # The receiver begins, so that a login script that reads its input cannot swallow ours.
         channel.await_greeting()
     except Closed:
-        raise Failure(_why_no_receiver(channel.other, _exit_status(process))) from None
+        reason = _why_no_receiver(channel.other, _exit_status(process))
+        raise Failure("\n".join((*_printed(channel), reason))) from None
     except BaseException:
         process.terminate()
         raise
@@ -77,12 +81,22 @@ def _exit_status(process: subprocess.Popen[bytes]) -> int:
         return process.wait()
 
 
+def _printed(channel: Channel) -> Iterator[str]:
+    """Yield the end of what the server has printed instead of a greeting, such as advice to log in as another user."""
+    lines = [line for line in channel.unread.decode(errors="replace").splitlines() if line.strip()]
+    for line in lines[-SHOWN_LINES_MAX:]:
+        yield f"{channel.other} printed: {''.join(filter(str.isprintable, line))}"
+
+
 def _why_no_receiver(host: str, status: int) -> str:
     if status == SSH_FAILED:
-        return f"cannot connect to {host} with ssh: fix the error above, or {COPY_MANUALLY}"
+        return (
+            f"cannot connect to {host} with ssh: fix the error above; if that host is behind NAT, see 'Reach hosts "
+            "behind NAT with SSH' in docs/how-to/compose-update.md"
+        )
     if status == COMMAND_NOT_FOUND:
         return f"weave was not found on {host}: install it in the PATH of SSH commands, such as in /usr/local/bin"
     return (
-        f"'{RECEIVER}' has exited with status {status} on {host}, whose weavenet may be too old for --send-to: "
-        f"upgrade it, or {COPY_MANUALLY}"
+        f"'{RECEIVER}' has exited with status {status} on {host}: fix any error above; otherwise, its weavenet "
+        f"may be too old for --send-to, so upgrade it, or {COPY_MANUALLY}"
     )

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import shutil
+import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -11,7 +13,7 @@ import pytest
 
 from adapters.command.compose.transfer.channel import FRAME_SIZE_MAX, HEADER, Channel
 from adapters.command.compose.transfer.messages import Aborted, Disconnected, EndOfArchive, Hello, Ready
-from adapters.command.compose.transfer.ssh import connect, parse_destination
+from adapters.command.compose.transfer.ssh import OPTIONS, connect, parse_destination
 from adapters.shared.command_line import Failure
 
 Ends = tuple[tuple[int, int], tuple[int, int]]
@@ -76,6 +78,7 @@ def test_anything_but_the_expected_message_fails(ends: Ends, data: bytes) -> Non
         ("exit 255", "cannot connect to b with ssh"),
         ("exit 127", "weave was not found on b"),
         ("echo Usage; exit 1", "may be too old"),
+        ("echo Please login as ubuntu; exit 142", "b printed: Please login as ubuntu"),
         ("exec yes", "login script"),
         ("printf 'Welcome'; echo weavenet transfer protocol 2", "b has version 2"),
         ("printf 'Welcome'; echo weavenet transfer protocol 1", "the connection to b was lost"),
@@ -89,6 +92,16 @@ def test_a_missing_receiver_is_explained(
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     with pytest.raises(Failure, match=message), connect("b") as channel:
         channel.receive(Hello)
+
+
+@pytest.mark.skipif(not shutil.which("ssh"), reason="ssh is not installed")
+def test_settings_for_interactive_sessions_are_disabled(tmp_path: Path) -> None:
+    (tmp_path / "config").write_text("RemoteCommand tmux\nLocalForward 8080 localhost:80\n")
+    # With -G, ssh only prints its settings.
+    command = ("ssh", "-G", "-F", tmp_path / "config", *OPTIONS, "--", "localhost", "true")
+    settings = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert "tmux" not in settings
+    assert "localforward" not in settings
 
 
 def test_a_destination_is_a_host_and_any_directory() -> None:
