@@ -71,8 +71,11 @@ class Runner:
                 self.files.save(self.files.overrides(self.project.name, contents, is_unfinished=is_unfinished))
             case RemoveFiles():
                 self.files.remove(self.project.name)
-            case StopServices(services):
+            case StopServices(services, None):
                 self.compose(own, "stop", *services)
+            case StopServices(services, timeout_s):
+                print_stderr(f"waiting up to {timeout_s} s for {listed(services)} to stop")
+                self.compose(own, "stop", f"--timeout={timeout_s}", *services)
             case RemoveContainers(names):
                 self.daemon.command("stop", *names)
                 self.daemon.command("rm", *names)

@@ -90,9 +90,12 @@ class StopServices:
     """Stop services in the order of their dependencies."""
 
     services: Sequence[str]
+    timeout_s: int | None = None
+    """When they are killed; None for each container's own setting."""
 
     def __str__(self) -> str:
-        return f"stop {listed(self.services)}"
+        limit = "" if self.timeout_s is None else f", waiting up to {self.timeout_s} s"
+        return f"stop {listed(self.services)}{limit}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from adapters.command.compose.data import Storage
 from adapters.command.compose.engine import Daemon
+from adapters.command.compose.transfer.stopping import WITH_DATA_S
 from adapters.command.compose.transfer.toolbox import IMAGE, LABEL, mount_option
 from adapters.command.docker_queries import TIMEOUT_S, send_request
 from adapters.shared.command_line import Failure
@@ -43,7 +44,8 @@ class Containers:
 
     def restart(self, container_id: str) -> None:
         """Start a container. Docker may still be stopping it for an interrupted client, and would ignore `start`."""
-        self.daemon.command("stop", container_id)
+        has_timeout = any(it.id == container_id and it.stop_timeout_s is not None for it in self._inspect_all())
+        self.daemon.command("stop", *([] if has_timeout else [f"-t{WITH_DATA_S}"]), container_id)
         self.daemon.command("start", container_id)
 
     def create_placeholder(self, project: str, service: str, volumes: Sequence[Storage]) -> None:

@@ -26,7 +26,7 @@ from enum import Enum
 
 from adapters.command.compose.data import Kind
 from adapters.command.compose.plan import Plan
-from adapters.command.compose.steps import RemoveContainers, Step, StopServices, WriteFiles
+from adapters.command.compose.steps import RemoveContainers, Step, WriteFiles
 from adapters.command.compose.transfer import steps
 from adapters.command.compose.transfer.acceptance import Action, Arrival, Slot
 from adapters.command.compose.transfer.checks import Side
@@ -121,8 +121,9 @@ def source_state(plan: Plan, departure: Departure, accept: Accept) -> State:
 
     prepare = (*checks, Expect(Ready()), steps.SaveRecord(record))
     copy: tuple[TransferStep, ...] = (
-        StopServices(record.services),
+        *departure.stops,
         steps.CheckStopped(record),
+        steps.ReportKilled(record),
         *(steps.SendStorage(storage[index], offer.storage[index].size_bytes) for index in accept.wanted),
         steps.SendDigests(storage),
         Expect(Verified()),

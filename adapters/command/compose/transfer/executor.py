@@ -19,6 +19,7 @@ from adapters.command.compose.transfer.disk import Disk
 from adapters.command.compose.transfer.messages import Digests, EndOfArchive
 from adapters.command.compose.transfer.progress import report, with_progress
 from adapters.command.compose.transfer.record import Record, RecordFile
+from adapters.command.compose.transfer.stopping import killed
 from adapters.command.compose.transfer.storage import COPY_MANUALLY, Content, megabytes, users_of
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import Directories
@@ -40,6 +41,8 @@ class Executor:
         self._files_before = self.runner.files.snapshot(self.runner.project.name)
         self._last_starts: dict[str, str] = {}
         """When each stopped container was last started, by ID."""
+        self.killed: Sequence[str] = ()
+        """The names of the containers that have not stopped in time."""
 
     def execute(self, step: steps.TransferStep) -> None:
         """Execute one step. Raises: Failure, OSError."""
@@ -68,6 +71,10 @@ class Executor:
                 report(f"moving {listed(record.services)}; after a crash, finish the move with: {record.command}")
             case steps.CheckStopped(record, may_be_removed):
                 self._check_stopped(record, may_be_removed=may_be_removed)
+            case steps.ReportKilled(record):
+                self.killed = killed(record, self.containers.all())
+                if self.killed:
+                    report(f"WARNING: {listed(self.killed)} did not stop in time, and had to be killed")
             case steps.SendStorage(storage, size_bytes):
                 self._send(storage, size_bytes)
             case steps.SendDigests(storage):

@@ -8,10 +8,12 @@ from dataclasses import dataclass, replace
 from adapters.command.compose import data
 from adapters.command.compose.data import Kind, Storage
 from adapters.command.compose.project import listed
+from adapters.command.compose.steps import StopServices
 from adapters.command.compose.transfer.checks import Side, doubts, refuse
 from adapters.command.compose.transfer.containers import is_placeholder
 from adapters.command.compose.transfer.messages import Offer, OfferedService, OfferedStorage
 from adapters.command.compose.transfer.record import Record, SavedContainer
+from adapters.command.compose.transfer.stopping import stop_steps
 from adapters.command.compose.transfer.storage import COPY_MANUALLY, Content, Inspection, Reader, uncopyable, users_of
 from adapters.command.compose.whereabouts import Whereabouts
 from adapters.shared.command_line import Failure
@@ -30,6 +32,7 @@ class Departure:
     """In the order of the offer."""
     record: Record
     warnings: Sequence[str]
+    stops: Sequence[StopServices]
 
 
 def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
@@ -67,7 +70,7 @@ def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
     containers = sorted(side.containers_of(*services), key=lambda container: container.started_at)
     saved = tuple(_saved(container, side.record) for container in containers)
     record = Record(command, side.other.peer, tuple(services), tuple(mounts), saved)
-    return Departure(offer, list(inspected), record, warnings)
+    return Departure(offer, list(inspected), record, warnings, list(stop_steps(side, record)))
 
 
 def _leaving(side: Side) -> list[str]:

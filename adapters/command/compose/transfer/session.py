@@ -35,6 +35,8 @@ class Session(contextlib.ExitStack):
         self.workspace, self.channel, self.options = workspace, channel, options
         self._containers, self._records = Containers(workspace.daemon), RecordFile(workspace.transfer_file)
         self.disk = Disk(workspace.daemon)
+        self.killed: Sequence[str] = ()
+        """The containers that `run` had to kill."""
         hosts, project = agent.hosts(), workspace.project.name
         channel.send(Hello(hosts[0].peer, project))
         self._other = identify(channel.receive(Hello), project, hosts)
@@ -89,6 +91,7 @@ class Session(contextlib.ExitStack):
                 on_failure(explain(error))
                 state = state.after(event_of(error))
         _ignore_interrupts()
+        self.killed = executor.killed
         return state
 
 

@@ -73,4 +73,11 @@ def _move(session: Session, words: Sequence[str], command_line: str) -> list[str
         f"{channel.other} already had {services}" if accept.has_switched else f"Moved {services} to {channel.other}"
     )
     kept = f"This host keeps its former data, which is no longer used: {listed(map(str, departure.storage))}"
-    return [f"{result}. {kept}", *summary(plan, side.situation)]
+    return [f"{result}. {kept}", *map(_killed_text, session.killed), *summary(plan, side.situation)]
+
+
+def _killed_text(container: str) -> str:
+    return (
+        f"{container} had to be killed, so whatever it had not saved is missing on both hosts: check its data, and "
+        "set stop_grace_period if it needs more time to stop"
+    )

@@ -56,6 +56,13 @@ class CheckStopped(Unlisted):
 
 
 @dataclass(frozen=True, slots=True)
+class ReportKilled(Unlisted):
+    """Name the containers that have not stopped in time."""
+
+    record: Record
+
+
+@dataclass(frozen=True, slots=True)
 class SendStorage:
     """Stream an archive to the target."""
 
@@ -208,7 +215,16 @@ class Unlock(Unlisted):
     """Admit other runs on this host, before steps that may wait for other hosts."""
 
 
-SourceStep = SaveRecord | CheckStopped | SendStorage | SendDigests | DisableRestart | RestoreRestart | ResumeServices
+SourceStep = (
+    SaveRecord
+    | CheckStopped
+    | ReportKilled
+    | SendStorage
+    | SendDigests
+    | DisableRestart
+    | RestoreRestart
+    | ResumeServices
+)
 TargetStep = (
     ExcludeServices
     | RenamePath

@@ -10,13 +10,16 @@ from adapters.command.compose.data import Storage
 from adapters.command.compose.plan import Request, plan_up
 from adapters.command.compose.project import Project
 from adapters.command.compose.situation import Image
+from adapters.command.compose.steps import StopServices
 from adapters.command.compose.transfer.acceptance import Action, Arrival, plan_arrival
 from adapters.command.compose.transfer.checks import Side, identify
 from adapters.command.compose.transfer.messages import Hello, Offer
 from adapters.command.compose.transfer.offer import Departure, plan_departure
+from adapters.command.compose.transfer.stopping import killed
 from adapters.command.compose.transfer.storage import Content, Inspection
 from adapters.command.compose.transfer.unfinished import is_still_needed
 from adapters.shared.command_line import Failure
+from adapters.shared.docker.container import State
 from adapters.shared.docker.storage import HostPath
 from tests.unit.adapters.command.compose.situations import (
     HOSTS,
@@ -134,6 +137,28 @@ def test_another_build_or_architecture_only_gets_a_warning() -> None:
 
 def test_the_image_that_has_written_the_data_counts_after_an_edit() -> None:
     assert depart(shop(db={"volumes": [NAMED], "image": "db:2"})).offer.services[0].image == "db"
+
+
+@pytest.mark.parametrize(("grace_period_s", "timeout_s"), [(None, 60), (0, 0), (5, 5), (300, 300)])
+def test_a_service_with_data_gets_a_minute_unless_it_sets_its_own_time(grace_period_s: int, timeout_s: int) -> None:
+    assert depart(containers=[DB._replace(stop_timeout_s=grace_period_s)]).stops == [StopServices(["db"], timeout_s)]
+
+
+def test_a_sidecar_stops_first_and_gets_the_usual_time() -> None:
+    project = shop(sidecar={"pid": "service:db", "depends_on": {"db": {"condition": "service_started"}}})
+    assert depart(project).stops == [StopServices(["sidecar"], 10), StopServices(["db"], 60)]
+
+
+@pytest.mark.parametrize(
+    ("was_running", "status", "stop_signal", "is_named"),
+    [(True, 137, "", True), (True, 143, "", False), (False, 137, "", False), (True, 137, "SIGKILL", False)],
+)
+def test_only_a_container_that_the_move_had_to_kill_is_named(
+    was_running: bool, status: int, stop_signal: str, is_named: bool
+) -> None:
+    record = depart(containers=[DB._replace(state=State(is_running=was_running))]).record
+    stopped = DB._replace(state=State(exit_code=status), stop_signal=stop_signal)
+    assert killed(record, [stopped]) == ["shop-db-1"] * is_named
 
 
 def test_a_detached_anonymous_volume_is_named_and_the_rest_is_sent() -> None:
