@@ -25,7 +25,7 @@ from adapters.command.compose.transfer.acceptance import plan_arrival
 from adapters.command.compose.transfer.checks import Side, without_risks_of
 from adapters.command.compose.transfer.dialogue import Event, State, Status, event_of, source_state, target_state
 from adapters.command.compose.transfer.executor import Executor
-from adapters.command.compose.transfer.messages import Abort, Accept
+from adapters.command.compose.transfer.messages import Abort, Accept, Settings
 from adapters.command.compose.transfer.offer import plan_departure
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath, PathKind, Volume
@@ -180,7 +180,7 @@ class World:
     def _connect(self, source: TransferHost, target: TransferHost) -> list[Process]:
         sides = [self._side(host, target) for host in (source, target)]
         departure = plan_departure(sides[SOURCE], source, "the command")
-        arrival = plan_arrival(sides[TARGET], target, departure.offer, sets_aside=True)
+        arrival = plan_arrival(sides[TARGET], target, departure.offer, Settings(), sets_aside=True)
         for side in sides:
             refuse_risks(without_risks_of(side.plan, ["db"]), Request())
         states = (

@@ -56,6 +56,12 @@ def declared(project: Project, service: str, situation: Situation) -> list[Stora
     return _data_among(mounts.values(), project, situation)
 
 
+def read_only(project: Project, service: str, situation: Situation) -> list[Storage]:
+    """Return the read-only mounts of a service that would be data if they were writable."""
+    mounts = (mount._replace(is_writable=True) for mount in project.services[service].mounts if not mount.is_writable)
+    return _data_among(mounts, project, situation)
+
+
 def mounted(project: Project, container: DockerContainer, situation: Situation) -> list[Storage]:
     """Return the data that a container has."""
     return _data_among(container.mounts, project, situation)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import copy
 import io
 import json
 import os
@@ -34,6 +35,7 @@ class Compose:
     """The installed Compose."""
 
     def __init__(self) -> None:
+        self._unset: Collection[str] = ()
         found = "it is not installed"
         for self._program in (("docker", "compose"), ("docker-compose",)):
             with contextlib.suppress(Failure):
@@ -52,7 +54,15 @@ class Compose:
     def __call__(self, files: Sequence[str], *args: str, is_shown: bool = True, stdin: str = "") -> str:
         """Run a command on these files. Unlike `-f`, the variable does not change which `.env` Compose reads."""
         env = {"COMPOSE_FILE": "\n".join(files), "COMPOSE_PATH_SEPARATOR": "\n"} if files else {}
-        return run(*self._program, *args, is_shown=is_shown, stdin=stdin, **env, **{GUARD_VARIABLE: "1"})
+        return run(
+            *self._program, *args, is_shown=is_shown, stdin=stdin, unset=self._unset, **env, **{GUARD_VARIABLE: "1"}
+        )
+
+    def without(self, variables: Collection[str]) -> Compose:
+        """Return a Compose that does not inherit these environment variables."""
+        compose = copy.copy(self)
+        compose._unset = variables
+        return compose
 
     def config(self, files: Sequence[str], *options: str, stdin: str = "") -> Fields:
         """Return the project that these files describe."""
@@ -142,12 +152,12 @@ class Daemon:
 
     def images(self, project: Project) -> dict[str, Image]:
         """Return the image of each service whose image is on this host."""
-        inspected = {name: self._get(f"/images/{service.image}/json") for name, service in project.services.items()}
-        return {
-            name: Image(image["Id"], tuple((image.get("Config") or {}).get("Volumes") or ()))
-            for name, image in inspected.items()
-            if image
-        }
+        return {name: image for name, service in project.services.items() if (image := self.image(service.image))}
+
+    def image(self, reference: str) -> Image | None:
+        """Return an image by its name or ID; None if it is not on this host."""
+        fields = self._get(f"/images/{reference}/json")
+        return parse_image(fields) if fields else None
 
     def trial_network(self, *options: str) -> DockerNetwork:
         """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
@@ -170,9 +180,16 @@ class Daemon:
             raise Failure(str(error)) from error
 
 
-def run(*command: str, is_shown: bool = False, stdin: str = "", **env: str) -> str:
+def parse_image(fields: Json) -> Image:
+    """Parse what `docker image inspect` shows. Docker mounts `VOLUME /data/` at `/data`."""
+    volumes = (fields.get("Config") or {}).get("Volumes") or ()
+    layers = (fields.get("RootFS") or {}).get("Layers") or ()
+    return Image(fields["Id"], tuple(map(os.path.normpath, volumes)), tuple(layers))
+
+
+def run(*command: str, is_shown: bool = False, stdin: str = "", unset: Collection[str] = (), **env: str) -> str:
     """Run a program, and return its output unless that is shown."""
-    environment = os.environ | env
+    environment = {name: value for name, value in os.environ.items() if name not in unset} | env
     try:
         if is_shown:
             status = run_shown(command, stdin, environment)

@@ -62,6 +62,7 @@ class Image:
     id: str
     volumes: tuple[str, ...] = ()
     """The paths at which it declares anonymous volumes."""
+    layers: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

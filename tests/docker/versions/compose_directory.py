@@ -11,11 +11,13 @@ import pytest
 from tests.docker.versions.docker_pair import Pair, docker_pair, remove_containers
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost
+from tests.support.releases import released_archive
 
 IDLE = {"image": IMAGE, "command": ["sleep", "100000"], "stop_signal": "SIGKILL"}
 POSTGRES = """PATH=/usr/lib/postgresql/15/bin:$$PATH
 [ -d $$PGDATA ] || { initdb --no-sync -A trust -U shop; echo host all all all trust >>$$PGDATA/pg_hba.conf; }
 exec postgres -c listen_addresses='*' -c fsync=off -k /tmp"""
+OLD_WEAVE = "PYTHONPATH=/opt/previous python3 -P -m adapters.command.cli"
 
 
 @pytest.fixture(scope="module")
@@ -56,3 +58,9 @@ class Directory:
 
 def on_both(pair: Pair, name: str, services: dict, **more: dict) -> tuple[Directory, Directory]:
     return Directory(pair, 0, name, services, **more), Directory(pair, 1, name, services, **more)
+
+
+def install_previous(host: DockerHost, commit: str) -> None:
+    """Make `OLD_WEAVE` run a release."""
+    script = "rm -rf /opt/previous; mkdir /opt/previous; tar -x -C /opt/previous"
+    host("sh", "-ec", script, data=released_archive(commit))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import shlex
 
-from tests.docker.versions.compose_directory import IDLE, on_both
+from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, install_previous, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
 from tests.docker.versions.docker_pair import Pair
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.remote_shell import install_remote_shell
+from tests.support.releases import VERSION_0_12_0
 
 AWKWARD = '/var/lib/closed/it\'s, "a" `b`'
 """The user cannot enter its parent."""
@@ -85,3 +86,61 @@ def test_services_that_share_storage_move_together_and_their_client_waits_for_th
     assert b("docker exec group-sidecar-1 sh -c 'cat /data/* /anonymous/* /kept/*'").split() == ["1", "2", "3"]
     assert b("docker exec group-worker-1 cat /elsewhere/a") == "1"
     assert b("docker volume ls -q -f label=mine; cat /var/lib/docker/volumes/kept.old-*/_data/old") == "kept\nold"
+
+
+def test_other_settings_and_variables_of_the_shell_are_refused_before_the_stop(pair: Pair) -> None:
+    services = {
+        "db": IDLE | {"volumes": ["${STORE:-./default}:/data", "films:/films:ro"], "env_file": [".env"]},
+        "web": IDLE | {"environment": ["PASSWORD"]},
+    }
+    a, b = on_both(pair, "settings", services, volumes={"films": {}})
+    install_remote_shell(pair)
+    profile = "export STORE=./store PASSWORD=secret UNUSED=1"
+    send = f"{profile}; weave compose-up --send-to other:/var/lib/settings $A= $B"
+    a(f"{profile}; echo MODE=secret >.env; weave compose-up $A $B=")
+    a("echo row | tee store/file /var/lib/docker/volumes/settings_films/_data/file")
+    started = "docker inspect --format '{{.State.StartedAt}}' settings-db-1"
+    first_start = a(started)
+
+    refusal = a.refusal(send)
+    assert "takes PASSWORD, STORE from your shell" in refusal
+    assert "(variable MODE)" in refusal
+    assert "add --force" in refusal
+    assert "secret" not in refusal
+    b.write(".env", "STORE=./other\nPASSWORD=secret\n")
+    assert "from your shell" not in a.refusal(send)
+    assert a(started) == first_start
+
+    output = a(f"{send} --force 2>&1") + b("cat /tmp/remote-shell.log")
+    assert "goes to the directory /var/lib/settings/other" in output
+    assert "the volume settings_films has no files" in output
+    assert b("docker exec settings-db-1 cat /data/file") == "row"
+
+
+def test_a_slow_service_can_save_and_a_killed_one_is_named(pair: Pair) -> None:
+    saves_slowly = ["sh", "-c", "trap 'sleep 12; echo saved >/data/row; exit' TERM; sleep 100000 & wait"]
+    services = {
+        "slow": IDLE | {"volumes": ["/data"], "stop_signal": "SIGTERM", "command": saves_slowly},
+        "deaf": IDLE | {"volumes": ["/data"], "stop_signal": "SIGTERM", "stop_grace_period": "1s"},
+    }
+    a, b = on_both(pair, "stopping", services)
+    install_remote_shell(pair)
+    a("docker compose up -d")
+
+    result = a("weave compose-up --send-to other:/var/lib/stopping $A= $B")
+    assert [line.split()[0] for line in result.splitlines() if "had to be killed" in line] == ["stopping-deaf-1"]
+    assert b("docker exec stopping-slow-1 cat /data/row") == "saved"
+
+
+def test_data_moves_from_and_to_0_12_0_with_a_warning_about_what_was_not_compared(pair: Pair) -> None:
+    a, b = on_both(pair, "mixed", {"db": IDLE | {"volumes": ["data:/data"]}}, volumes={"data": {}})
+    install_remote_shell(pair)
+    install_previous(a.host, VERSION_0_12_0)
+    a("docker compose up -d; docker exec mixed-db-1 sh -c 'echo row >/data/file'")
+
+    a(f"{OLD_WEAVE} compose-up --send-to other:/var/lib/mixed $A= $B")
+    assert "of db were not compared" in b("cat /tmp/remote-shell.log")
+    b(f"""printf '#!/bin/sh\\nexec /usr/local/bin/ssh "{OLD_WEAVE} compose-up --receive"' >ssh; chmod +x ssh""")
+    output = b("PATH=$PWD:$PATH weave compose-up --send-to other:/var/lib/mixed --set-aside $A $B= 2>&1")
+    assert "of db were not compared" in output
+    assert a("docker exec mixed-db-1 cat /data/file") == "row"

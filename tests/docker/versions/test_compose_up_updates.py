@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.versions.compose_directory import IDLE, Directory, on_both
+from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, Directory, install_previous, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
 from tests.docker.versions.docker_pair import Pair, address_of
@@ -15,11 +15,10 @@ from tests.support import debian_root
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
-from tests.support.releases import VERSION_0_10_0, VERSION_0_11_0, released_archive
+from tests.support.releases import VERSION_0_10_0, VERSION_0_11_0
 
 REGISTRY = "127.0.0.1:5000"
 REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
-OLD_WEAVE = "PYTHONPATH=/opt/previous python3 -P -m adapters.command.cli"
 
 
 def serve_registry(host: DockerHost, log: Path) -> None:
@@ -31,12 +30,6 @@ def serve_registry(host: DockerHost, log: Path) -> None:
     host("sh", "-ec", "cat >/tmp/registry.yml", data=REGISTRY_CONFIG.encode())
     host.spawn("/tmp/registry", "serve", "/tmp/registry.yml", log=log)
     eventually(lambda: host.succeeds("busybox", "wget", "-qO-", f"http://{REGISTRY}/v2/"))
-
-
-def install_previous(host: DockerHost, commit: str) -> None:
-    """Make `OLD_WEAVE` run a release."""
-    script = "rm -rf /opt/previous; mkdir /opt/previous; tar -x -C /opt/previous"
-    host("sh", "-ec", script, data=released_archive(commit))
 
 
 def release(directory: Directory, name: str, script: str) -> None:

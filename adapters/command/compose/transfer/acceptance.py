@@ -17,9 +17,10 @@ from adapters.command.compose.placement import without
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.stored import Contents
 from adapters.command.compose.transfer.checks import Side, doubts, refuse
-from adapters.command.compose.transfer.compatibility import differences, incompatibilities
+from adapters.command.compose.transfer.comparison import empty_mounts
+from adapters.command.compose.transfer.compatibility import incompatibilities, tolerable_differences
 from adapters.command.compose.transfer.containers import is_placeholder
-from adapters.command.compose.transfer.messages import Offer, OfferedStorage
+from adapters.command.compose.transfer.messages import Offer, OfferedStorage, Settings
 from adapters.command.compose.transfer.storage import (
     COPY_MANUALLY,
     Content,
@@ -77,7 +78,7 @@ class Arrival:
         return tuple(index for index, slot in enumerate(self.slots) if slot.action is not Action.KEEP)
 
 
-def plan_arrival(side: Side, reader: Reader, offer: Offer, *, sets_aside: bool) -> Arrival:
+def plan_arrival(side: Side, reader: Reader, offer: Offer, settings: Settings, *, sets_aside: bool) -> Arrival:
     """Plan how this host takes the offered services over. Raises: Failure."""
     me, applied, services = side.situation.me, side.situation.applied, offer.names
     if misplaced := listed(name for name in services if side.plan.contents.applied.placement.get(name) != [me]):
@@ -100,7 +101,8 @@ def plan_arrival(side: Side, reader: Reader, offer: Offer, *, sets_aside: bool) 
     refuse(reason for slot in written for reason in _obstacles(side, slot, sets_aside=sets_aside))
     refuse(_lack_of_space(written))
     is_excluded = bool(applied and side.situation.stored.placement and set(services) <= set(applied.placement))
-    return Arrival(services, exclusion, slots=slots, is_excluded=is_excluded, warnings=list(differences(side, offer)))
+    warnings = [*tolerable_differences(side, offer, settings), *empty_mounts(side, reader, settings)]
+    return Arrival(services, exclusion, slots=slots, is_excluded=is_excluded, warnings=warnings)
 
 
 def _slot(side: Side, reader: Reader, offered: OfferedStorage) -> Slot:

@@ -30,6 +30,8 @@ from adapters.command.compose.transfer.messages import (
 from adapters.shared.command_line import Failure
 
 GREETING = b"weavenet transfer protocol "
+COMPARES = b"weavenet transfer compares settings\n"
+"""Directly precedes the greeting, where version 0.12.0 skips it like the output of a login shell."""
 HEADER = struct.Struct("!BI")
 """The kind of a frame, and the size of its payload."""
 FRAME_SIZE_MAX = 1 << 20
@@ -56,6 +58,8 @@ class Channel:
     def __init__(self, read_fd: int, write_fd: int, other: str, *, silence_s: float = SILENCE_S) -> None:
         self.other = other
         """The name of the other host, for messages."""
+        self.compares = False
+        """Whether the other side's greeting shows that it knows `Settings` and `Differences`."""
         self._read_fd, self._write_fd, self._silence_s = read_fd, write_fd, silence_s
         self._input, self._heard_at_s = bytearray(), time.monotonic()
         self._write_lock, self._closed = threading.Lock(), threading.Event()
@@ -69,7 +73,7 @@ class Channel:
 
     def greet(self) -> None:
         """Announce our version, and start the heartbeats."""
-        self._write(b"%s%d\n" % (GREETING, VERSION))
+        self._write(b"%s%s%d\n" % (COMPARES, GREETING, VERSION))
         threading.Thread(target=self._send_heartbeats, daemon=True).start()
 
     def await_greeting(self) -> None:
@@ -78,6 +82,7 @@ class Channel:
             if len(self._input) > FRAME_SIZE_MAX:
                 raise self._garbled()
             self._wait()
+        self.compares = self._input[: match.start()].endswith(COMPARES)
         del self._input[: match.end()]
         if (version := int(match[1])) != VERSION:
             raise Failure(

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from adapters.command.compose import data
 from adapters.command.compose.data import Kind
 from adapters.command.compose.transfer.checks import Side
-from adapters.command.compose.transfer.messages import Offer, OfferedService
+from adapters.command.compose.transfer.messages import Offer, OfferedService, Settings
 
 
 def incompatibilities(side: Side, offer: Offer) -> Iterator[str]:
@@ -26,7 +26,7 @@ def incompatibilities(side: Side, offer: Offer) -> Iterator[str]:
         yield from _taken_ports(side, name)
 
 
-def differences(side: Side, offer: Offer) -> Iterator[str]:
+def tolerable_differences(side: Side, offer: Offer, settings: Settings) -> Iterator[str]:
     """Yield the warnings about differences that most services tolerate."""
     me, source = side.situation.me, side.other.name
     if offer.architecture != side.architecture:
@@ -34,9 +34,10 @@ def differences(side: Side, offer: Offer) -> Iterator[str]:
             f"{me} has the architecture {side.architecture}, and {source} has {offer.architecture}: check that the "
             "data files are portable, or restore a dump instead"
         )
+    layers = {service.name: service.layers for service in settings.services if service.layers}
     for offered in offer.services:
         image = side.situation.images.get(offered.name)
-        if image and offered.image_id and image.id != offered.image_id:
+        if image and offered.image_id not in ("", image.id) and image.layers != layers.get(offered.name):
             yield f"the image {offered.image} has another ID on {me} than on {source}, and may be another build"
 
 

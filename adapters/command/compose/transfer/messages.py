@@ -1,6 +1,7 @@
 """The messages of a transfer, and their encoding. It performs no I/O.
 
 Any change to them, to their order or to the digests needs a new `VERSION`. Both hosts must have the same.
+`Settings` and `Differences` precede the offer only if both greetings announce them (`channel.py`).
 """
 
 from __future__ import annotations
@@ -40,6 +41,35 @@ class Hello:
 
     peer: str
     project: str
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceSettings:
+    """How a service that would move runs on the source."""
+
+    name: str
+    digests: tuple[tuple[str, str], ...]
+    """The name of each setting, with the digest of its value."""
+    layers: tuple[str, ...]
+    """Those of its image; empty if unknown. Unlike its ID, they are equal in both of Docker's image stores."""
+    read_only: tuple[str, ...]
+    """Where its container has read-only mounts with files that are not sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """What the target compares with its own project. It is empty once the source has released the services."""
+
+    services: tuple[ServiceSettings, ...] = ()
+    shell_variables: tuple[tuple[str, str], ...] = ()
+    """Each one that the project uses, with the digest of the value that it would have without the user's shell."""
+
+
+@dataclass(frozen=True, slots=True)
+class Differences:
+    """The response to `Settings`: the reasons to refuse that `--force` overrides."""
+
+    reasons: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +175,7 @@ class Abort:
 
 
 Signal = Ready | Verified | Switch | Switched | Finished
-Message = OpenProject | Hello | Offer | Accept | EndOfArchive | Digests | Abort | Signal
+Message = OpenProject | Hello | Settings | Differences | Offer | Accept | EndOfArchive | Digests | Abort | Signal
 
 
 class Aborted(Failure):

@@ -38,6 +38,7 @@ class Session(contextlib.ExitStack):
         self.killed: Sequence[str] = ()
         """The containers that `run` had to kill."""
         hosts, project = agent.hosts(), workspace.project.name
+        self.me = hosts[0].name
         channel.send(Hello(hosts[0].peer, project))
         self._other = identify(channel.receive(Hello), project, hosts)
         channel.other = self._other.name

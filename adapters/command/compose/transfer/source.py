@@ -8,12 +8,14 @@ from adapters.command.compose.engine import Compose
 from adapters.command.compose.output import ERRORS, announce, explain, show_dry_run, show_lines, show_steps
 from adapters.command.compose.plan import refuse_risks, summary
 from adapters.command.compose.project import listed
-from adapters.command.compose.transfer.checks import without_risks_of
+from adapters.command.compose.transfer.checks import Side, without_risks_of
+from adapters.command.compose.transfer.comparison import not_compared, refuse_differences, settings_of
 from adapters.command.compose.transfer.dialogue import Status, source_state
-from adapters.command.compose.transfer.messages import Accept, OpenProject, Options
-from adapters.command.compose.transfer.offer import plan_departure
+from adapters.command.compose.transfer.messages import Accept, Differences, OpenProject, Options, Settings
+from adapters.command.compose.transfer.offer import Departure, plan_departure
 from adapters.command.compose.transfer.record import RecordFile
 from adapters.command.compose.transfer.session import Session, fail_on_interrupts
+from adapters.command.compose.transfer.shell_variables import shell_variables
 from adapters.command.compose.transfer.ssh import Destination, connect
 from adapters.command.compose.workspace import Workspace
 from adapters.shared.command_line import Failure, warn
@@ -48,6 +50,10 @@ def _move(session: Session, words: Sequence[str], command_line: str) -> list[str
     side = session.survey(request)
     departure = plan_departure(side, session.disk, command_line)
     plan = without_risks_of(side.plan, departure.offer.names)
+    differences = _compare(session, side, departure)
+    if plan.risks:
+        # Otherwise the target refuses, because only it knows what else --force would override there.
+        refuse_differences(differences, plan, request)
     if not options.is_dry_run:
         refuse_risks(plan, request)
     for warning in departure.warnings:
@@ -74,6 +80,22 @@ def _move(session: Session, words: Sequence[str], command_line: str) -> list[str
     )
     kept = f"This host keeps its former data, which is no longer used: {listed(map(str, departure.storage))}"
     return [f"{result}. {kept}", *map(_killed_text, session.killed), *summary(plan, side.situation)]
+
+
+def _compare(session: Session, side: Side, departure: Departure) -> Sequence[str]:
+    """Return how the target's settings differ. Services that this host has released must be able to start there."""
+    channel, workspace, offer = session.channel, session.workspace, departure.offer
+    if not channel.compares:
+        if not offer.is_released:
+            warn(not_compared(channel.other, offer.names, shell_variables(workspace)))
+        return ()
+    if offer.is_released:
+        channel.send(Settings())
+    else:
+        images = {it.name: workspace.daemon.image(it.image_id) for it in offer.services if it.image_id}
+        layers = {name: image.layers for name, image in images.items() if image}
+        channel.send(settings_of(side, session.disk, departure, shell_variables(workspace), layers))
+    return channel.receive(Differences).reasons
 
 
 def _killed_text(container: str) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import time
+from collections.abc import Sequence
 
 from adapters.command.compose.engine import Compose
 from adapters.command.compose.output import ERRORS, explain
@@ -12,8 +13,9 @@ from adapters.command.compose.plan import refuse_risks
 from adapters.command.compose.transfer.acceptance import plan_arrival
 from adapters.command.compose.transfer.channel import Channel
 from adapters.command.compose.transfer.checks import without_risks_of
+from adapters.command.compose.transfer.comparison import differences, not_compared, refuse_differences
 from adapters.command.compose.transfer.dialogue import target_state
-from adapters.command.compose.transfer.messages import Accept, Offer, OpenProject
+from adapters.command.compose.transfer.messages import Accept, Differences, Offer, OpenProject, Settings
 from adapters.command.compose.transfer.progress import report
 from adapters.command.compose.transfer.session import Session, fail_on_interrupts
 from adapters.command.compose.workspace import Workspace
@@ -35,7 +37,7 @@ def receive() -> int:
         _enter(opening.directory)
         workspace = Workspace(Compose(), is_dry_run=opening.options.is_dry_run)
         with Session(workspace, channel, opening.options) as session:
-            return _take_over(session, channel.receive(Offer))
+            return _take_over(session)
     except ERRORS as error:
         channel.abort(explain(error))
         return 1
@@ -51,19 +53,39 @@ def _enter(directory: str) -> None:
     os.environ["PWD"] = path
 
 
-def _take_over(session: Session, offer: Offer) -> int:
+def _compare(session: Session) -> tuple[Settings, Sequence[str]]:
+    """Return the source's settings, and how this host's differ."""
+    channel, workspace = session.channel, session.workspace
+    if not channel.compares:
+        return Settings(), ()
+    settings = channel.receive(Settings)
+    names = [name for name, _ in settings.shell_variables]
+    values = dict(zip(names, workspace.compose.variables(*names), strict=True)) if names else {}
+    reasons = tuple(differences(workspace.project, settings, values, session.me))
+    channel.send(Differences(reasons))
+    return settings, reasons
+
+
+def _take_over(session: Session) -> int:
+    settings, reasons = _compare(session)
+    offer = session.channel.receive(Offer)
     request = session.request(offer.words, arriving=offer.names)
     side = session.survey(request)
-    arrival = plan_arrival(side, session.disk, offer, sets_aside=session.options.sets_aside)
+    arrival = plan_arrival(side, session.disk, offer, settings, sets_aside=session.options.sets_aside)
     plan, me = without_risks_of(side.plan, offer.names), side.situation.me
+    refuse_differences(reasons, plan, request)
     refuse_risks(plan, request)
-    for risk in plan.risks:
-        report(f"forced on {me}: {risk.text}")
+    for text in (*reasons, *(risk.text for risk in plan.risks)):
+        report(f"forced on {me}: {text}")
     for text in (*session.workspace.files.notes(), *plan.notes):
         if text not in offer.notes:
             report(f"note from {me}: {text}")
     for warning in arrival.warnings:
         report(f"WARNING: {warning}")
+    if not session.channel.compares and not offer.is_released:
+        report(f"WARNING: {not_compared(side.other.name, offer.names)}")
+    for slot in arrival.slots:
+        report(f"the {slot.offered.name} goes to the {slot.storage} on {me}")
     state = target_state(side, arrival, aside_suffix=f".old-{int(time.time())}")
     session.channel.send(Accept(arrival.wanted, arrival.has_switched, (*map(str, plan.downloads), *state.describe())))
     if session.options.is_dry_run:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.compose.transfer.channel import FRAME_SIZE_MAX, HEADER, Channel
+from adapters.command.compose.transfer.channel import COMPARES, FRAME_SIZE_MAX, HEADER, Channel
 from adapters.command.compose.transfer.messages import Aborted, Disconnected, EndOfArchive, Hello, Ready
 from adapters.command.compose.transfer.ssh import OPTIONS, connect, parse_destination
 from adapters.shared.command_line import Failure
@@ -54,10 +54,19 @@ def test_silence_ends_a_read_and_a_write(ends: Ends) -> None:
         channel.send_data(bytes(FRAME_SIZE_MAX))
 
 
+@pytest.mark.parametrize(("before", "compares"), [(b"", False), (b"Welcome\n", False), (b"Welcome" + COMPARES, True)])
+def test_settings_are_compared_only_with_a_host_that_announces_it(ends: Ends, before: bytes, compares: bool) -> None:
+    os.write(ends[1][1], before + b"weavenet transfer protocol 1\n")
+    channel = Channel(*ends[0], "b")
+    channel.await_greeting()
+    assert channel.compares is compares
+
+
 def test_a_busy_host_sends_heartbeats(ends: Ends) -> None:
     busy, other = Channel(ends[0][0], os.dup(ends[0][1]), "b", silence_s=0.05), ends[1][0]
     busy.greet()
     with open(other, "rb", closefd=False) as stream:
+        stream.readline()
         assert (stream.readline(), stream.read(10)) == (b"weavenet transfer protocol 1\n", bytes(10))
     busy.close()
 

@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
+import copy
 from dataclasses import dataclass, replace
 
 import pytest
 
 from adapters.command.compose.data import Storage
+from adapters.command.compose.engine import parse_image
 from adapters.command.compose.plan import Request, plan_up
 from adapters.command.compose.project import Project
+from adapters.command.compose.risks import Risk
 from adapters.command.compose.situation import Image
 from adapters.command.compose.steps import StopServices
 from adapters.command.compose.transfer.acceptance import Action, Arrival, plan_arrival
 from adapters.command.compose.transfer.checks import Side, identify
-from adapters.command.compose.transfer.messages import Hello, Offer
+from adapters.command.compose.transfer.comparison import differences, refuse_differences, settings_of
+from adapters.command.compose.transfer.messages import Hello, Offer, Settings
 from adapters.command.compose.transfer.offer import Departure, plan_departure
 from adapters.command.compose.transfer.stopping import killed
 from adapters.command.compose.transfer.storage import Content, Inspection
 from adapters.command.compose.transfer.unfinished import is_still_needed
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import State
-from adapters.shared.docker.storage import HostPath
+from adapters.shared.docker.storage import HostPath, Volume
 from tests.unit.adapters.command.compose.situations import (
     HOSTS,
     NAMED,
@@ -32,6 +36,7 @@ from tests.unit.adapters.command.compose.situations import (
     plan,
     shop,
     situation,
+    with_files,
 )
 
 A, B, C = HOSTS
@@ -70,10 +75,23 @@ def depart(project: Project | None = None, disk: Inspection = FILES, **fields: o
 
 
 def arrive(
-    project: Project | None = None, disk: Inspection = NOTHING, offer: Offer | None = None, **fields: object
+    project: Project | None = None,
+    disk: Inspection = NOTHING,
+    offer: Offer | None = None,
+    settings: Settings | None = None,
+    **fields: object,
 ) -> Arrival:
     target = side([B, A, C], project, (), **fields)
-    return plan_arrival(target, FakeReader(disk), offer or depart().offer, sets_aside=False)
+    return plan_arrival(target, FakeReader(disk), offer or depart().offer, settings or Settings(), sets_aside=False)
+
+
+def settings(project: Project, variables: dict | None = None, disk: Inspection = FILES, **fields: object) -> Settings:
+    source = side([A, B, C], project, (), containers=[DB], **fields)
+    return settings_of(source, FakeReader(disk), depart(project), variables or {}, {"db": ("layer",)})
+
+
+def db_with(**fields: object) -> Project:
+    return shop(db={"volumes": [NAMED]} | fields)
 
 
 def with_second(source: str) -> Project:
@@ -133,6 +151,99 @@ def test_another_build_or_architecture_only_gets_a_warning() -> None:
     architecture, build = arrive(offer=offer, images={"db": Image("build2")}).warnings
     assert "a has aarch64" in architecture
     assert "another build" in build
+
+
+@pytest.mark.parametrize(("layers", "warnings"), [(("layer",), 0), (("another",), 1)])
+def test_one_image_may_have_another_id_in_dockers_other_store(layers: tuple[str, ...], warnings: int) -> None:
+    assert len(arrive(settings=settings(shop()), images={"db": Image("build2", (), layers)}).warnings) == warnings
+
+
+def test_an_images_volume_has_the_path_at_which_docker_mounts_it() -> None:
+    image = parse_image({"Id": "1", "Config": {"Volumes": {"/data/": {}}}, "RootFS": {"Layers": ["layer"]}})
+    assert image == Image("1", ("/data",), ("layer",))
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "names"),
+    [
+        ({}, {"command": ["secret"]}, "command"),
+        ({"command": ["a", "b"]}, {"command": ["a b"]}, "command"),
+        ({"entrypoint": None}, {"entrypoint": []}, "entrypoint"),
+        ({"environment": {"A": "secret", "B": "1"}}, {"environment": {"A": "", "B": "1"}}, "variable A"),
+        ({"environment": {"A": "secret"}}, {"environment": {"B": "secret"}}, "variable A, variable B"),
+        ({"command": None, "environment": {"A": None}}, {}, ""),
+        ({"environment": {"COMPOSE_FILE": "compose.yaml:weave.yaml"}}, {}, ""),
+        ({"ports": [{"published": "80"}]}, {"ports": [{"published": "81", "host_ip": "::1"}], **bind("/srv/db")}, ""),
+    ],
+)
+def test_other_settings_are_named_without_their_values(source: dict, target: dict, names: str) -> None:
+    sent = settings(db_with(**source))
+    text = "".join(differences(db_with(**target), sent, {}, "b"))
+    assert text.partition("(")[2].partition(")")[0] == names
+    assert "secret" not in f"{sent} {text}"
+
+
+@pytest.mark.parametrize(
+    ("in_env_file", "on_target", "is_lacking"),
+    [
+        ("", "", True),
+        ("default", "", True),
+        ("default", "default", True),
+        ("", "own", False),
+        ("default", "own", False),
+    ],
+)
+def test_the_target_needs_each_variable_of_the_shell(in_env_file: str, on_target: str, is_lacking: bool) -> None:
+    reasons = differences(shop(), settings(shop(), {"DATA": in_env_file}), {"DATA": on_target}, "b")
+    assert ["takes DATA from your shell" in reason for reason in reasons] == [True] * is_lacking
+
+
+@pytest.mark.parametrize("risks", [[], [Risk("web would lose its data")]])
+def test_force_overrides_differences_and_is_advised_only_if_it_overrides_nothing_else(risks: list[Risk]) -> None:
+    planned = replace(plan("a"), risks=risks)
+    refuse_differences(["db differs"], planned, Request(is_forced=True))
+    with pytest.raises(Failure, match="db differs") as refusal:
+        refuse_differences(["db differs"], planned, Request())
+    assert ("--force" in str(refusal.value)) == (not risks)
+
+
+LIBRARY = db_with(volumes=[NAMED, SECOND | {"source": "/srv/media", "read_only": True}])
+READS_SENT_VOLUME = db_with(volumes=[NAMED, NAMED | {"target": "/second", "read_only": True}])
+
+
+@pytest.mark.parametrize(
+    ("on_source", "target", "on_target", "text"),
+    [
+        (with_files("/srv/media"), LIBRARY, {}, "the directory /srv/media has no files on b"),
+        (with_files("/srv/media"), shop(), {}, "b mounts nothing there"),
+        (with_files("/srv/media"), LIBRARY, with_files("/srv/media"), ""),
+        (
+            with_files("/srv/media"),
+            db_with(volumes=[NAMED, SECOND | {"source": "/mnt/nas", "read_only": True}]),
+            {},
+            "",
+        ),
+        ({}, LIBRARY, {}, ""),
+    ],
+)
+def test_a_read_only_directory_with_files_only_on_the_source_is_named(
+    on_source: dict, target: Project, on_target: dict, text: str
+) -> None:
+    warnings = arrive(target, settings=settings(LIBRARY, **on_source), **on_target).warnings
+    assert [text in warning for warning in warnings] == [True] * bool(text)
+
+
+@pytest.mark.parametrize(("content", "warnings"), [(Content.DIRECTORY, 1), (Content.EMPTY, 0)])
+def test_a_read_only_volume_with_files_is_named_unless_it_is_sent(content: Content, warnings: int) -> None:
+    config = copy.deepcopy(READS_SENT_VOLUME.config)
+    config["services"]["db"]["volumes"][1]["source"] = "films"
+    config["volumes"]["films"] = {"name": "films"}
+    project = Project(config)
+    volumes = {name: Volume(name) for name in ("shop_data", "films")}
+    assert (
+        len(arrive(project, settings=settings(project, disk=Inspection(content), volumes=volumes)).warnings) == warnings
+    )
+    assert arrive(READS_SENT_VOLUME, settings=settings(READS_SENT_VOLUME, volumes=volumes)).warnings == []
 
 
 def test_the_image_that_has_written_the_data_counts_after_an_edit() -> None:
