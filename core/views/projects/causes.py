@@ -1,17 +1,53 @@
-"""Describes why a replica does not serve, with the command that shows the details or repairs it."""
+"""Describes why a project is down: each cause once, with the command that shows the details or repairs it."""
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 
 from core.containers.description import PAUSED, STOPPED
 from core.containers.start_errors import start_failure_text
+from core.health.problems import Problem
 from core.views.containers import RESTARTING
 from core.views.projects.replicas import ServiceReplica
+from core.views.projects.types import Cause, ComposeService, ProblemKey, ProjectProblem
 
 LOST_STATUS = 255
 """What Docker records for a container that it finds dead when it starts. Source: moby, `Daemon.restore`."""
+
+
+def ordered_causes(
+    roots: Sequence[Cause],
+    symptoms: Sequence[Cause],
+    problems: Sequence[ProjectProblem],
+    failures: Mapping[str, str],
+    failing: Sequence[ComposeService],
+) -> tuple[Cause, ...]:
+    """Return a project's causes. A failure is one only if nothing explains it, and other problems come last."""
+    restated = {(key, name) for cause in (*roots, *symptoms) for key in cause.restated_by for name in cause.services}
+    explaining, unrelated = [], []
+    for found in problems:
+        problem, services = found.problem, found.services
+        if services and all(((problem.kind, problem.peer, ""), name) in restated for name in services):
+            continue
+        if any(name in failures for name in services):
+            explaining.append(Cause(problem.result, "", services))
+        else:
+            unrelated.append(Cause(problem.result))
+    causes = [*roots, *explaining, *symptoms]
+    explained = {name for cause in causes for name in cause.services}
+    replicas = {service.name: service.replicas for service in failing}
+    for name in (name for name in failures if name not in explained):
+        keys = tuple((Problem.CONTAINER_UNHEALTHY, it.peer, it.name) for it in replicas.get(name, ()))
+        causes.append(Cause(f"{name}: {failures[name]}", "", (name,), keys))
+    return (*causes, *unrelated)
+
+
+def restatements(replica: ServiceReplica) -> tuple[ProblemKey, ...]:
+    """Return the problems that say the same as `replica_cause`."""
+    if replica.state == STOPPED:
+        return ((Problem.SERVICE_STOPPED, replica.peer, ""),)
+    return ((Problem.CONTAINER_CRASH_LOOP, replica.peer, replica.name),) if replica.state == RESTARTING else ()
 
 
 def replica_cause(replica: ServiceReplica, host: str) -> tuple[str, str] | None:

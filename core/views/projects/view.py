@@ -23,7 +23,7 @@ from core.types import PeerName
 from core.views.container_findings import hosts_text, listed, nickname
 from core.views.containers import COMPLETED, THIS_HOST, host_states, routed_states, waiting_holders
 from core.views.projects import inferred
-from core.views.projects.causes import replica_cause
+from core.views.projects.causes import ordered_causes, replica_cause, restatements
 from core.views.projects.declared_project import CHECK, DeclaredProject, with_outcome
 from core.views.projects.inferred import Replicas
 from core.views.projects.placements import Placements
@@ -33,8 +33,10 @@ from core.views.projects.types import (
     DOWN,
     HEALTHY,
     STOPPED_BY_USER,
+    Cause,
     ComposeProject,
     ComposeService,
+    ProjectProblem,
     Projects,
 )
 from core.views.status import Status
@@ -59,7 +61,7 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
         if judge.services:
             found = list(judge.problems(running_in))
             projects[name] = judge.project(found)
-            problems += found
+            problems += (it.problem for it in found)
     problems += inferred.local_bridges(facts, states, replicas, declared_networks)
     broken_exports = {it.name: it.affected_projects for it in status.services if it.affected_projects}
     return Projects(projects, [*_without_docker(facts, states, projects), *problems], broken_exports)
@@ -113,38 +115,32 @@ class _Judge:
         shown = (replica for service in self.services for replica in service.replicas)
         self._is_stopped = not self._without_docker and not any(it.is_running or it.has_crashed for it in shown)
 
-    def problems(self, running_in: Mapping[str, OrderedSet[str]]) -> Iterator[ReportedProblem]:
+    def problems(self, running_in: Mapping[str, OrderedSet[str]]) -> Iterator[ProjectProblem]:
         """Yield the project's problems, given the projects in which each service runs."""
         if self._declared is not None and not self._is_stopped:
             yield from self._declared.problems(self.services)
         for service in self._spanning:
             if len(service.hosts) > 1:
-                yield from inferred.split_volume(self._facts, self._sole_data[service.name])
-                yield from inferred.differing_service(self._facts, service.replicas)
+                for problem in inferred.split_volume(self._facts, self._sole_data[service.name]):
+                    yield ProjectProblem(problem, (service.name,))
+                yield from map(ProjectProblem, inferred.differing_service(self._facts, service.replicas))
         for needed in self._missing:
             if needed in running_in:
-                yield inferred.service_in_other_project(self._name, needed, running_in[needed])
+                problem = inferred.service_in_other_project(self._name, needed, running_in[needed])
+                yield ProjectProblem(problem, (needed,))
 
-    def project(self, problems: Sequence[ReportedProblem]) -> ComposeProject:
+    def project(self, problems: Sequence[ProjectProblem]) -> ComposeProject:
         """Return the result."""
         failures = {service.name: text for service in self.services if (text := self._failure(service))}
         failures |= {name: f"it is missing, and {by} depends on it" for name, by in self._missing.items()}
         failing = [service for service in self.services if service.name in failures]
         roots, symptoms = self._replica_causes(failing)
-        causes = (
-            *self._host_causes(failing),
-            *roots,
-            *(problem.result for problem in problems),
-            *symptoms,
-            *(f"{name}: {text}" for name, text in failures.items()),
-        )
+        causes = ordered_causes([*self._host_causes(failing), *roots], symptoms, problems, failures, failing)
         data_hosts = {
             name: tuple(it.peer for it in replicas if it.is_running and it.record)
             for name, replicas in self._sole_data.items()
         }
-        return ComposeProject(
-            self._name, tuple(self.services), failures, causes, roots | symptoms, self._is_stopped, data_hosts
-        )
+        return ComposeProject(self._name, tuple(self.services), failures, causes, self._is_stopped, data_hosts)
 
     def _own_replicas(self, replicas: Replicas) -> Replicas:
         """Return the containers that belong to the project, with the outcomes that their hosts remember."""
@@ -189,30 +185,37 @@ class _Judge:
     def _is_leftover(self, replica: ServiceReplica) -> bool:
         return self._declared is not None and self._placements.is_misplaced(replica.service, replica.peer)
 
-    def _host_causes(self, failing: Sequence[ComposeService]) -> Iterator[str]:
+    def _host_causes(self, failing: Sequence[ComposeService]) -> Iterator[Cause]:
         facts, states = self._facts, self._states
+
+        def services_on(peers: Sequence[PeerName]) -> tuple[str, ...]:
+            return tuple(service.name for service in failing if any(peer in service.hosts for peer in peers))
+
         if hosts := [peer for peer in self._without_docker if is_reached(states, peer)]:
-            yield _docker_down_text(facts, hosts)
+            keys = tuple((Problem.DOCKER_DOWN, peer, "") for peer in hosts)
+            yield Cause(_docker_down_text(facts, hosts), "", services_on(hosts), keys)
         lost = [PeerName(host) for service in failing for host in service.hosts if host in states]
         if lost := [peer for peer in lost if not is_reached(states, peer)]:
-            names = listed(service.name for service in failing if any(peer in service.hosts for peer in lost))
-            yield f"{hosts_text(facts, lost)}, the host of {names}, is unreachable"
+            text = f"{hosts_text(facts, lost)}, the host of {listed(services_on(lost))}, is unreachable"
+            yield Cause(text, "", services_on(lost), tuple((Problem.PEER_UNREACHABLE, peer, "") for peer in lost))
         if failing and self._is_stopped:
-            yield "it has been stopped on all hosts"
+            yield Cause("it has been stopped on all hosts", "", tuple(service.name for service in failing))
 
-    def _replica_causes(self, failing: Sequence[ComposeService]) -> tuple[dict[str, str], dict[str, str]]:
-        """Return advice by cause: for replicas that fail by themselves, and for those whose dependency fails too."""
+    def _replica_causes(self, failing: Sequence[ComposeService]) -> tuple[list[Cause], list[Cause]]:
+        """Return the causes of the replicas that fail by themselves, and of those whose dependency fails too."""
         names = {service.name.lower() for service in failing}
         roots, symptoms = [], []
         for replica in (replica for service in failing for replica in service.replicas):
-            cause = replica_cause(replica, nickname(self._facts, replica.peer))
-            if cause is None:
+            described = replica_cause(replica, nickname(self._facts, replica.peer))
+            if described is None:
                 continue
+            text, advice = described
+            cause = Cause(text, advice, (replica.service,), restatements(replica))
             if names.isdisjoint(replica.dependencies(self._domain)):
                 roots.append(cause)
             else:
                 symptoms.append(cause)
-        return dict(roots), dict(symptoms)
+        return roots, symptoms
 
     def _with_sole_data(self, service: ComposeService) -> list[ServiceReplica]:
         """Return the replicas with data, unless each is meant to have its own."""

@@ -324,8 +324,7 @@ def _outages(projects: Projects) -> Items:
     for name, project in projects.by_name.items():
         if project.failures and not project.is_stopped:
             cause = project.causes[0]
-            advice = project.advice.get(cause, "")
-            yield name, {"cause": cause.replace(f"the Compose project {name}", "it", 1), "advice": advice}
+            yield name, {"cause": cause.text.replace(f"the Compose project {name}", "it", 1), "advice": cause.advice}
 
 
 def _replicas(service: ComposeService) -> Iterator[Value]:

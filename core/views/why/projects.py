@@ -6,9 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY
 from core.health.diagnostic import ReportedProblem
+from core.health.problems import Problem
+from core.types import PeerName
 from core.views.container_findings import listed
 from core.views.problem_list import all_problems
-from core.views.projects.types import ComposeProject, Projects
+from core.views.projects.types import Cause, ComposeProject, Projects
 from core.views.projects.view import problems_by_project, project_view
 from core.views.why.dependencies import Dependencies, check_dependencies
 from core.views.why.docker_containers import shown_state
@@ -16,6 +18,7 @@ from core.views.why.evidence import Evidence, Step
 from core.views.why.known_containers import KnownContainer, known_containers
 
 ONLY_ORDER = "If 'depends_on' only orders their start, nothing is wrong"
+OF_A_CONTAINER = (Problem.CONTAINER_CRASH_LOOP, Problem.CONTAINER_UNHEALTHY)
 
 
 def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tuple[Step, ...]]]:
@@ -70,22 +73,34 @@ def _diagnose(
         f"connections from {title} fail: {obstacle.cause}": f"{obstacle.remedy}. {ONLY_ORDER}"
         for title, obstacle in dependencies.blocked.items()
     }
-    causes_first = sorted(problems, key=lambda problem: problem.result not in project.causes)
-    reported = {problem.result: problem.advice for problem in causes_first}
-    causes = {cause: project.advice.get(cause, "") for cause in project.causes if cause not in reported}
-    findings = blocked | causes | reported
+    causes = _with_advice(project.causes, problems, evidence.me)
+    findings = blocked | causes
     if not findings:
         return "", _coverage(evidence, project, dependencies)
-    first = next(iter(project.causes or reported or blocked))
+    first = next(iter(causes or blocked))
     if project.failures:
         verdict, coverage = "is down", tuple[Step, ...]()
     else:
         verdict = "runs, but may not work" if first in blocked else "has a problem"
         coverage = _coverage(evidence, project, dependencies)
-    # The headline replaces the step of its cause. A problem keeps its step, as the other views word it.
-    advice = "" if first in reported else findings.pop(first)
+    # The headline replaces the step of its cause.
+    advice = findings.pop(first)
     steps = (*([Step(advice, is_main=True)] if advice else ()), *_advised(findings), *coverage)
     return f"{subject} {verdict}: {first.replace(subject, 'it', 1)}", steps
+
+
+def _with_advice(causes: Sequence[Cause], problems: Sequence[ReportedProblem], me: PeerName) -> dict[str, str]:
+    """Return the advice for each cause and each further problem. One that restates a cause only lends it advice."""
+    advice = {cause.text: [cause.advice] for cause in causes}
+    by_key = {key: cause for cause in reversed(causes) for key in cause.restated_by}
+    for problem in problems:
+        container = problem.subject if problem.kind in OF_A_CONTAINER else ""
+        cause = by_key.get((problem.kind, problem.peer or me, container))
+        if cause is None or problem.result in advice:
+            advice.setdefault(problem.result, []).append(problem.advice)
+        elif not cause.advice:
+            advice[cause.text].append(problem.advice)
+    return {text: "; ".join(dict.fromkeys(filter(None, parts))) for text, parts in advice.items()}
 
 
 def _advised(findings: Mapping[str, str]) -> tuple[Step, ...]:

@@ -294,7 +294,7 @@ def test_an_unreachable_host_is_the_cause_and_adds_no_problem_of_its_own(shop: P
     shop.whole()
     shop.disconnect()
     assert list(shop.problems()) == ["peer-unreachable"]
-    assert shop.project().causes[0] == "home, the host of db, is unreachable"
+    assert shop.project().causes[0].text == "home, the host of db, is unreachable"
 
 
 def test_a_container_without_room_for_its_fact_is_not_missing(
@@ -315,7 +315,7 @@ def test_the_status_of_a_crash_loop_is_known_also_between_two_crashes(shop: Plac
     db = shop.start(shop.home, "db", network)
     db.change(state="stopped", is_restarting=True, restart_count=5, exit_code=3)
     db.change(state="ready", is_restarting=False, exit_code=0)
-    assert shop.project().causes[0] == "shop-db-1 on home exits with status 3 soon after each restart"
+    assert shop.project().causes[0].text == "shop-db-1 on home exits with status 3 soon after each restart"
     shop.wait(45)
     assert shop.project().services[0].replicas[0].exit_code == 0
 
@@ -340,7 +340,7 @@ def test_a_client_that_crashes_without_its_database_is_not_the_first_cause(shop:
     db, web = shop.whole()
     shop.stop(db)
     web.change(depends_on=("db",), restart_count=5)
-    assert shop.project().causes[0] == "the Compose project shop has db stopped on home"
+    assert shop.project().causes[0].text == "the Compose project shop has db stopped on home"
 
 
 def test_a_replica_that_is_stopped_beside_its_successor_is_no_warning_unless_it_has_crashed(shop: PlacedShop) -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
+
 import pytest
 
 from core.events import ContainerGone, PolicySet
@@ -148,3 +151,49 @@ def test_too_many_dependencies_do_not_cost_a_local_container_its_state() -> None
     shop = Shop("bridge:shop_private")
     shop.web.change(depends_on=tuple(f"service{number}" for number in range(100)), state="paused")
     assert shop.why("shop")[0] == f"{DOWN}shop-web-1 on vps is paused"
+
+
+@pytest.mark.parametrize(
+    ("outage", "advice"),
+    [
+        (lambda shop: shop.stop(shop.db), "run 'weave compose-up home=db vps=web'"),
+        (lambda shop: shop.remove(shop.db), "run 'weave compose-up home=db vps=web'"),
+        (lambda shop: shop.db.stop(exit_code=137), "'docker logs shop-db-1'"),
+        (lambda shop: shop.db.stop(exit_code=1, is_restarting=True, restart_count=5), "'docker logs shop-db-1'"),
+        (lambda shop: shop.db.change(state="unhealthy"), "'docker inspect'"),
+        (lambda shop: (shop.disconnect(1), shop.wait(60)), "'weave doctor'"),
+    ],
+)
+def test_one_cause_is_stated_once_and_followed_by_its_advice(outage: Callable[[Shop], object], advice: str) -> None:
+    shop = Shop()
+    outage(shop)
+    headline, remedy, *others = shop.why("shop")
+    assert headline.startswith(DOWN)
+    assert advice in remedy
+    assert all(re.fullmatch(r"shop-\S+ on \w+ is \w+( \(\w+\))?", step) for step in others), "only containers follow"
+
+
+def test_a_stopped_container_is_no_reason_to_delete_the_placement() -> None:
+    shop = Shop()
+    shop.stop(shop.db)
+    assert "delete" not in "".join(shop.why("shop"))
+
+
+def test_a_placement_that_differs_is_not_the_cause_of_a_service_that_is_starting() -> None:
+    shop = Shop()
+    shop.declare(shop.vps, digest="5678")
+    shop.db.change(state="starting")
+    headline, other, *_ = shop.why("shop")
+    assert headline == f"{DOWN}db: no replica is ready: starting"
+    assert "different versions" in other
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_advice_follows_the_containers_and_not_the_latest_command(is_stopped: bool) -> None:
+    shop = Shop()
+    shop.declare(shop.home, applied_ms=1_000)
+    shop.declare(shop.vps, words="home= vps=db,web", applied_ms=2_000)
+    if is_stopped:
+        shop.stop(shop.db)
+    commands = re.findall("'weave compose-up (.*?)'", "".join(shop.why("shop")))
+    assert set(commands) == {"home=db vps=web"}
