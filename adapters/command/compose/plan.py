@@ -182,8 +182,8 @@ def refuse_risks(plan: Plan, request: Request) -> None:
         raise Failure("\n".join((*refusal(plan.risks), "Nothing was changed. To continue anyway, add --force.")))
 
 
-def summary(plan: Plan, situation: Situation) -> Iterator[str]:
-    """Yield the lines that say what runs where, and what to do on the other hosts."""
+def summary(plan: Plan, situation: Situation, request: Request, *, target: str = "") -> Iterator[str]:
+    """Yield the lines that say what runs where, and what to do on the hosts other than the `target` of a move."""
     stored, placement = plan.contents.stored, plan.contents.applied.placement
     named = hosts_in((*stored.placement, *situation.stored.placement))
     # A host that has the project only on Docker's own networks may have an unrelated one.
@@ -192,7 +192,29 @@ def summary(plan: Plan, situation: Situation) -> Iterator[str]:
     for host in hosts:
         services = listed(name for name in placement if host in placement[name]) or "no service"
         yield f"{host}{' (this host)' if host == situation.me else ''}: {services}"
-    if others := [host for host in hosts if host != situation.me]:
+    if contradictions := list(_contradictions(plan, situation)):
+        yield from contradictions
+    # A stored placement may be outdated, and other hosts already have it if it is not.
+    elif request.words:
+        yield from _advice(plan, situation, [host for host in hosts if host not in (situation.me, target)])
+
+
+def _contradictions(plan: Plan, situation: Situation) -> Iterator[str]:
+    """Yield the services with data that run only where this placement does not have them, although it moves none."""
+    moving = [risk.service for risk in plan.risks]
+    for evidence in (evidence for evidence in plan.found if evidence.service not in moving):
+        placed = plan.contents.applied.placement[evidence.service]
+        running = [it.host for it in evidence.containers if it.is_on_network and it.host in evidence.running]
+        if running and situation.me not in (*running, *placed) and not any(host in placed for host in running):
+            yield (
+                f"{evidence.service} runs on {listed(running)}, so this host may have missed a move: "
+                f"'weave why {plan.contents.stored.project}' shows which placement to apply."
+            )
+
+
+def _advice(plan: Plan, situation: Situation, others: Sequence[str]) -> Iterator[str]:
+    stored = plan.contents.stored
+    if others:
         force = ["--force"] if any(risk.is_on_all_hosts for risk in plan.risks) else []
         yield f"On {listed(others)}, run this in a copy of the project {stored.project}, unless you already have:"
         yield f"  {shlex.join(('weave', 'compose-up', *force, *stored.placement))}"

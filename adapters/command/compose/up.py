@@ -102,10 +102,10 @@ class _Command:
         if self._is_dry_run:
             plan, situation = workspace.plan_up(self._request)
             show_dry_run(plan, workspace.files.notes(), plan.steps)
-            show_lines(summary(plan, situation))
+            show_lines(summary(plan, situation, self._request))
             return
         plan, situation = self._apply(workspace.plan_up, workspace.files.notes())
-        show_lines(summary(plan, situation))
+        show_lines(summary(plan, situation, self._request))
         workspace.runner(situation).run(plan.starts)
 
     def undo(self) -> None:

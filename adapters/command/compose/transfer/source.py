@@ -79,7 +79,8 @@ def _move(session: Session, words: Sequence[str], command_line: str) -> list[str
         f"{channel.other} already had {services}" if accept.has_switched else f"Moved {services} to {channel.other}"
     )
     kept = f"This host keeps its former data, which is no longer used: {listed(map(str, departure.storage))}"
-    return [f"{result}. {kept}", *map(_killed_text, session.killed), *summary(plan, side.situation)]
+    placement = summary(plan, side.situation, request, target=channel.other)
+    return [f"{result}. {kept}", *map(_killed_text, session.killed), *placement]
 
 
 def _compare(session: Session, side: Side, departure: Departure) -> Sequence[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from adapters.command.compose import agent
 from adapters.command.compose.identity import translated
-from adapters.command.compose.plan import summary
+from adapters.command.compose.plan import Request, summary
 from adapters.command.compose.situation import Host
 from adapters.shared.command_line import Failure
 from tests.unit.adapters.command.compose.situations import (
@@ -114,14 +114,15 @@ def test_a_rename_is_reported_as_that_and_as_nothing_else() -> None:
     fields = network("a:a attic:b") | after("b=db a")
     result = plan("attic=db a", **fields)
     assert result.notes == ["the host b has been renamed to attic"]
-    assert list(summary(result, translated(shop(), situation(**fields))))[-1] == "  weave compose-up attic=db a"
+    *_, advice = summary(result, translated(shop(), situation(**fields)), Request(["attic=db", "a"]))
+    assert advice == "  weave compose-up attic=db a"
     with pytest.raises(Failure, match="'b' has been renamed to 'attic'"):
         plan("b=db a", **fields)
 
 
 def test_nobody_is_sent_to_a_replaced_host() -> None:
     fields = NEW_B | after("a=db b") | on("b", "web")
-    assert OLD_B not in "".join(summary(plan("", **fields), translated(shop(), situation(**fields))))
+    assert OLD_B not in "".join(summary(plan("", **fields), translated(shop(), situation(**fields)), Request(["a=db"])))
 
 
 def test_the_containers_of_a_namesake_are_those_of_another_host(monkeypatch: pytest.MonkeyPatch) -> None:

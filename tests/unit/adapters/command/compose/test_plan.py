@@ -275,7 +275,7 @@ def test_containers_are_recreated_wherever_a_conversion_was_interrupted(networks
 
 def test_a_move_from_an_unreachable_host_says_what_to_do_on_its_return() -> None:
     fields = after("b=web a") | {"hosts": [HOSTS[0], replace(HOSTS[1], is_connected=False)]}
-    assert "Not connected: b." in list(summary(plan("a", **fields), situation(**fields)))[-1]
+    assert "Not connected: b." in list(summary(plan("a", **fields), situation(**fields), Request(["a"])))[-1]
 
 
 @pytest.mark.parametrize(
@@ -283,5 +283,23 @@ def test_a_move_from_an_unreachable_host_says_what_to_do_on_its_return() -> None
 )
 def test_other_hosts_are_told_to_force_only_a_move(words: str, command: str) -> None:
     fields = here(volume="other") | on("c", "web", is_on_network=False)
-    *hosts, _, last = summary(plan(words, request={"is_forced": True}, **fields), situation(**fields))
+    *hosts, _, last = summary(plan(words, request={"is_forced": True}, **fields), situation(**fields), Request([words]))
     assert (len(hosts), last) == (2, f"  weave {command}")
+
+
+@pytest.mark.parametrize(
+    ("words", "db_on", "target", "last_line"),
+    [
+        ("b=db a", "b", "", "  weave compose-up b=db a"),
+        ("b=db a", "b", "b", "a (this host): web"),
+        ("", "b", "", "a (this host): web"),
+        ("", "c", "", "db runs on c, so this host may have missed a move"),
+        ("b=db a", "c", "", "db runs on c, so this host may have missed a move"),
+    ],
+)
+def test_other_hosts_are_not_told_to_apply_a_placement_that_may_be_outdated(
+    words: str, db_on: str, target: str, last_line: str
+) -> None:
+    fields = after("b=db a") | on(db_on)
+    *_, last = summary(plan(words, **fields), situation(**fields), Request(words.split()), target=target)
+    assert last.startswith(last_line)
