@@ -89,6 +89,19 @@ def test_client_receives_a_snapshot_and_then_diffs() -> None:
     run(test)
 
 
+def test_event_log_starts_again_after_a_time_without_clients() -> None:
+    async def test(topology: FakeTopology, hub: EventStream) -> None:
+        client = await join_client(hub)
+        topology.add("seen")
+        await hub.refresh()
+        hub.leave(client)
+        topology.add("missed")
+        _, snapshot = await next_event(await join_client(hub))
+        assert snapshot["news"] == []
+
+    run(test)
+
+
 def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> None:
     async def test(topology: FakeTopology, hub: EventStream) -> None:
         slow, quick = await join_client(hub), await join_client(hub)
