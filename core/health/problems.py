@@ -86,6 +86,7 @@ class Problem(StrEnum):
     SERVICE = "service"
     POLICY_INVALID = "policy-invalid"
     POLICY_STRICTER = "policy-stricter"
+    DISK_NEARLY_FULL = "disk-nearly-full"
 
     # Alarms.
     JOURNAL_UNWRITABLE = "journal-unwritable"

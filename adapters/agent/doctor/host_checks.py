@@ -23,6 +23,7 @@ from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.doctor.helper_ports import is_held_by_helper
 from adapters.agent.runtimes.cni import install
+from adapters.agent.storage.free_space import FREE_MIN_BYTES, nearest_existing
 from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, send_request
 from adapters.shared.agent_process import LOG, MARKER, has_died, last_options, running_pid
@@ -43,8 +44,6 @@ from core.views.problem_list import ports_text
 
 CNI_EXTENSIONS = (".conf", ".conflist", ".json")
 """The file extensions of CNI network configurations that containerd and CRI-O read."""
-FREE_MIN_BYTES = 64 * 1024 * 1024
-"""The minimum free space on the journal's filesystem. A journal takes a few MiB."""
 CLOCK_MIN_S = 1_735_689_600
 """2025-01-01. A clock that shows an earlier time has never been set."""
 TIMEX_SIZE, STATUS_OFFSET, UNSYNCHRONISED = 208, 40, 0x40
@@ -303,9 +302,7 @@ def _clock() -> Finding:
 
 def _disk(settings: Settings) -> Finding:
     """Check whether the directory of the journal can be written, and has enough free space."""
-    directory = settings.data
-    while not os.path.exists(directory):
-        directory = directory.parent
+    directory = nearest_existing(settings.data)
     free = shutil.disk_usage(directory).free
     if os.geteuid() == 0 and not os.access(directory, os.W_OK):
         return Finding(ERROR, "disk", f"{directory} is not writable", "make it writable for root, or use --data-dir")

@@ -27,6 +27,7 @@ from adapters.agent.part import AgentPart, Alarm, Reporter
 from adapters.agent.runtimes.bridges import RuntimeBridges
 from adapters.agent.storage.journal import Journal
 from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
+from adapters.agent.watchers.disk_watch import DiskWatch
 from adapters.agent.watchers.housekeeping import Housekeeping
 from adapters.agent.watchers.kernel_watch import ForeignRulesWatch, KernelWatch
 from adapters.agent.watchers.sleeve_watch import SleeveWatch
@@ -91,6 +92,7 @@ def create_components(
         PeriodicJob(
             "removing the firewall tables of older versions", Problem.FIREWALL, retired_tables.check, 60, log.write
         ),
+        DiskWatch(settings.data, log.write),
         Reporter(loop.problems),
         Alarm(Problem.FIREWALL, driver.udp_flows.alarm),
         *(Reporter(part.problems) for part in recording),

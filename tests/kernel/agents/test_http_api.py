@@ -98,6 +98,7 @@ def test_full_disk_fails_only_its_host(world: World, disk: Path) -> None:
         (disk / "logs").write_bytes(bytes(16 << 20))
     assert world.try_to("B", "weave", "attach", world.path("B.new")).returncode == 1
     eventually_equal(lambda: failures(world, "B"), ["attach"])
+    eventually(lambda: "is nearly full" in get(world.path("B"), "/status")[1])
     assert "journal-unwritable" in check_all_routes(world, "B", DOWN)
     assert failures(world, "A") == []
     assert "peer-journal-unwritable" in check_all_routes(world, "A", WARNED)
