@@ -119,6 +119,15 @@ def ufw() -> Path:
     return _unpacked("bookworm", "ufw", ("ufw",), with_dependencies=False)
 
 
+def firewalld() -> Path:
+    """Return a root directory with Debian 13's firewalld. Raises: UnavailableError."""
+    packages = ("base-passwd", "libc-bin", "netbase", "nftables", "firewalld")
+    directory = _unpacked("trixie", "firewalld", packages, with_dependencies=True)
+    for mount_point in ("dev", "proc", "run", "tmp"):
+        (directory / mount_point).mkdir(exist_ok=True)
+    return directory
+
+
 def prometheus() -> Path:
     """Return a directory with Prometheus of Debian 12 and its promtool. Raises: UnavailableError."""
     return _unpacked("bookworm", "prometheus", ("prometheus",), with_dependencies=False)

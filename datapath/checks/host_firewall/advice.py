@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from core.defaults import GATEWAY_NETWORK
 from datapath.checks.host_firewall.decision import Cause
+from datapath.checks.host_firewall.rules import Jump
 from datapath.checks.host_firewall.traffic import Selector
 from datapath.firewall import iptables_accept
 
@@ -27,17 +28,20 @@ def remedy(cause: Cause, selectors: Sequence[Selector], bridge: str) -> str:
     """Return how to make the chain that blocks some traffic accept it. Commands come last, after `run: `."""
     table, hook, rule = cause.table, cause.base_chain.hook, cause.rules[0]
     is_mesh = all(selector.protocol for selector in selectors)
-    goal = "allow this traffic from your other hosts; to allow it from anywhere" if is_mesh else "to allow it"
+    way = "to" if hook == "output" or selectors[0].is_outbound else "from"
+    goal = f"allow this traffic {way} your other hosts; to allow it {way} anywhere" if is_mesh else "to allow it"
     # Neither frontend can match a service's port, because both see its packets after DNAT.
     has_service = any(selector.listener for selector in selectors)
-    is_ufw = hook == "input" and not has_service and any(chain in table.chains for chain in UFW_CHAINS)
+    is_ufw = hook in ("input", "output") and not has_service and _is_of_ufw(cause)
     if table.name == "firewalld" or is_ufw:
-        if rule.conditions or has_service or hook not in ("input", "forward"):
+        # Since version 2, firewalld ends each zone with a rule for its interfaces.
+        is_exception = rule.conditions and not rule.chain.endswith("_POLICIES")
+        if is_exception or has_service or not (is_ufw or hook in ("input", "forward")):
             # Both frontends would put a new rule behind this one, or need one that opens too much.
             return CHANGE_RULE
         if not is_mesh:
             goal += ", and also to let these containers reach every port of this host and all its networks"
-        commands = _ufw(selectors) if is_ufw else _firewalld(selectors, bridge, rule.chain)
+        commands = _ufw(selectors, hook) if is_ufw else _firewalld(selectors, bridge, _zone(cause))
         return f"{goal}, run: {'; '.join(dict.fromkeys(commands))}"
     if hook not in ("input", "forward", "output"):
         return CHANGE_RULE
@@ -57,15 +61,30 @@ def listing_command(cause: Cause) -> str:
     return f"{table.program} -t {table.name} -S"
 
 
-def _ufw(selectors: Sequence[Selector]) -> Iterator[str]:
+def _is_of_ufw(cause: Cause) -> bool:
+    """Return whether ufw drops the traffic. A rule of the system's own may precede its chains, as on Oracle Cloud."""
+    chains, rule = cause.table.chains, cause.rules[0]
+    is_policy = rule not in chains[rule.chain]
+    return any(chain in chains for chain in UFW_CHAINS) and (is_policy or rule.chain.startswith("ufw"))
+
+
+def _zone(cause: Cause) -> str:
+    """Return the firewalld zone that drops the traffic; empty if the rules do not show it."""
+    drop = cause.rules[0]
+    siblings = (rule for rule in cause.table.chains[drop.chain] if rule.conditions == drop.conditions)
+    chains = (drop.chain, *(rule.action.chain for rule in siblings if isinstance(rule.action, Jump)))
+    return next((match[1] for chain in chains if (match := ZONE_CHAIN.fullmatch(chain))), "")
+
+
+def _ufw(selectors: Sequence[Selector], hook: str) -> Iterator[str]:
+    direction = " out" if hook == "output" else ""
     for selector in selectors:
         port = f" port {selector.port}" if selector.port else ""
-        yield f"ufw allow from any to any{port} proto {selector.protocol}"
+        yield f"ufw allow{direction} from any to any{port} proto {selector.protocol}"
 
 
-def _firewalld(selectors: Sequence[Selector], bridge: str, chain: str) -> Iterator[str]:
-    zone = ZONE_CHAIN.fullmatch(chain)
-    in_zone = f"{PERMANENT} --zone={shlex.quote(zone[1])}" if zone else PERMANENT
+def _firewalld(selectors: Sequence[Selector], bridge: str, zone: str) -> Iterator[str]:
+    in_zone = f"{PERMANENT} --zone={shlex.quote(zone)}" if zone else PERMANENT
     for selector in selectors:
         if selector.port:
             yield f"{in_zone} --add-port={selector.port}/{selector.protocol}"
@@ -87,6 +106,9 @@ def _firewalld(selectors: Sequence[Selector], bridge: str, chain: str) -> Iterat
 def _rules(selectors: Sequence[Selector], hook: str) -> Iterator[tuple[Selector, bool]]:
     """Yield what each rule for a hook matches, and whether it is the one for replies."""
     for selector in selectors:
+        if selector.is_outbound:
+            yield selector, hook == "input"
+            continue
         if hook != "output" or not selector.in_interface:
             yield selector, False
         if selector.in_interface != selector.out_interface and hook != "input":

@@ -14,6 +14,15 @@ CONNTRACK, DNAT, SNAT = -200, -100, 100
 _, _, SERVICES_PRIORITY = services.CHAINS["prerouting"]
 CONNTRACK_FIELDS = (Field.STATE, Field.IS_DNAT, Field.ORIGINAL_PORT, Field.ORIGINAL_DESTINATION)
 ANY_HOST = {4: ("1.0.0.0-126.255.255.255", "128.0.0.0-223.255.255.255"), 6: ("2000::/3", "fc00::/7")}
+PUBLIC_HOSTS = {
+    4: (
+        *("1.0.0.0-9.255.255.255", "11.0.0.0-100.63.255.255", "100.128.0.0-126.255.255.255"),
+        *("128.0.0.0-169.253.255.255", "169.255.0.0-172.15.255.255", "172.32.0.0-192.167.255.255"),
+        "192.169.0.0-223.255.255.255",
+    ),
+    6: ("2000::/3",),
+}
+"""`ANY_HOST` without the private, shared and link-local ranges. Source: RFC 1918, 6598, 3927 and 4193."""
 EPHEMERAL_PORTS, UNPRIVILEGED_PORTS, ALL_PORTS = range(32768, 65536), range(1024, 65536), range(1, 65536)
 SYN, ACK = TCP_FLAGS["syn"], TCP_FLAGS["ack"]
 
@@ -78,11 +87,17 @@ def inbound(connection: Connection) -> tuple[Path, ...]:
     return _received(first, first, ALL_PRIORITIES), _sent(reply, reply), _received(later, later)
 
 
+def outbound(connection: Connection) -> tuple[Path, ...]:
+    """Return the paths of a connection from this host."""
+    first, reply, later = connection.packets()
+    return _sent(first, first), _received(reply, reply), _sent(later, later)
+
+
 def tunnel(connection: Connection) -> tuple[Path, ...]:
     """Return the paths of VXLAN, in which each host sends to the other's port, and conntrack sees no replies."""
     peer, host = connection.client, connection.server
-    outbound = replace(connection, client=replace(host, ports=peer.ports), server=replace(peer, ports=host.ports))
-    received, sent = connection.packets()[0], outbound.packets()[0]
+    back = replace(connection, client=replace(host, ports=peer.ports), server=replace(peer, ports=host.ports))
+    received, sent = connection.packets()[0], back.packets()[0]
     return _received(received, received, ALL_PRIORITIES), _sent(sent, sent)
 
 

@@ -11,6 +11,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.support import debian_root
+
 ARCHIVES = Path(__file__).parents[3] / "build" / "firewalld"
 """The cache directory for the packages, which are downloaded and unpacked once."""
 PYTHON = "/usr/bin/python3"
@@ -49,6 +51,8 @@ class Firewalld:
         assignments = (f"{name}={value}" for name, value in variables.items())
         self.client = ("env", *assignments, PYTHON, str(self._root / "usr/bin/firewall-cmd"))
         """The command that runs `firewall-cmd` for this instance."""
+        paths = (f"--system-config={directory}/settings", f"--default-config={self._root}/usr/lib/firewalld")
+        self._server = (PYTHON, str(self._root / "usr/sbin/firewalld"), *paths)
 
     def command(self, *args: str) -> str:
         """Run `firewall-cmd`, and return its stdout."""
@@ -62,13 +66,14 @@ class Firewalld:
         (self._directory / "bus.conf").write_text(DBUS_CONFIG.format(self._directory / "bus"))
         settings = self._directory / "settings"
         shutil.copytree(self._root / "etc/firewalld", settings)
-        program = (PYTHON, str(self._root / "usr/sbin/firewalld"), "--nofork", "--nopid", "--log-target", "console")
-        paths = ("--system-config", str(settings), "--default-config", str(self._root / "usr/lib/firewalld"))
+        # Debian 12's nft cannot list a table that has an owner.
+        config = settings / "firewalld.conf"
+        config.write_text(config.read_text().replace("NftablesTableOwner=yes", "NftablesTableOwner=no"))
         with contextlib.ExitStack() as stack:
             log = stack.enter_context((self._directory / "log").open("w"))
             for command in (
                 ("dbus-daemon", f"--config-file={self._directory / 'bus.conf'}", "--nofork", "--nopidfile"),
-                (*self._enter, *program, *paths),
+                (*self._enter, *self._server, "--nofork", "--nopid", "--log-target", "console"),
             ):
                 process = subprocess.Popen(command, env=self._environment, stdout=log, stderr=log)
                 stack.callback(process.wait)
@@ -83,6 +88,19 @@ class Firewalld:
         if args[0] == "dbus-daemon":
             return (self._directory / "bus").exists()
         return subprocess.run((*self.client, "--state"), capture_output=True, check=False).returncode == 0
+
+
+class Firewalld2(Firewalld):
+    """Debian 13's version, whose rules have another structure. It runs in its own root directory."""
+
+    def __init__(self, directory: Path, enter: Sequence[str]) -> None:
+        self._root, self._directory, self._enter = debian_root.firewalld(), directory, enter
+        self._environment = dict(os.environ)
+        script = f"""cd {self._root}; mount --bind {directory} tmp; mount --bind /proc proc; mount --bind /dev dev
+            mount -t tmpfs none run; DBUS_SYSTEM_BUS_ADDRESS=unix:path=/tmp/bus exec chroot . {PYTHON} -B "$@" """
+        python = ("unshare", "--mount", "sh", "-ec", script, "sh")
+        self.client = (*python, "/usr/bin/firewall-cmd")
+        self._server = (*python, "/usr/sbin/firewalld", "--system-config=/tmp/settings")
 
 
 def _unpacked() -> Path:

@@ -6,8 +6,9 @@ import contextlib
 import shlex
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 
 from core.health.diagnostic import Finding
@@ -27,6 +28,8 @@ ADDRESSES = {
 }
 """Those of the host, the client, the bridge and the container, and the containers' subnet."""
 EXPORTED_PORT, CONTAINER_PORT = 8080, 80
+UNRELATED_PORT, PUBLISHED_PORT = 81, 5432
+"""The first is a port of the host and of a container on Docker's own bridge, which publishes it as the second."""
 DROPPED_S, PASSED_S = 0.2, 10.0
 """How long to wait for a packet that should be dropped, and for one that should pass."""
 
@@ -42,6 +45,7 @@ class FirewalledHost:
             stack.callback(namespace.remove)
         self._host_ip, self._client_ip, bridge_ip, self._container_ip, self._subnet = ADDRESSES[version]
         self._functions = ""
+        self._unrelated = [partial(self._connect, UNRELATED_PORT, self.namespace, UNRELATED_PORT)]
         suffix = "/24" if version == 4 else "/64 nodad"
         self.run(f"""
             ip link add eth0 up type veth peer name eth0 netns {self.client.name}
@@ -72,9 +76,9 @@ class FirewalledHost:
             PYTHONPATH={root}/usr/lib/python3/dist-packages exec {sys.executable} -B /usr/sbin/ufw "$@" """
         self._functions += f'ufw() {{ unshare --mount sh -ec {shlex.quote(script)} ufw "$@"; }}\n'
 
-    def start_firewalld(self, directory: Path) -> None:
+    def start_firewalld(self, directory: Path, kind: type[Firewalld] = Firewalld) -> None:
         """Start firewalld, and provide the command `firewall-cmd`. Raises: UnavailableError."""
-        firewalld = Firewalld(directory, ("nsenter", f"--net={self.namespace.path}"))
+        firewalld = kind(directory, ("nsenter", f"--net={self.namespace.path}"))
         self._stack.enter_context(firewalld.running())
         self._functions += f'firewall-cmd() {{ {shlex.join(firewalld.client)} "$@"; }}\n'
 
@@ -88,6 +92,13 @@ class FirewalledHost:
             ip -n {container.name} addr add {prefix}.2/24 dev eth0; ip -n {container.name} link set eth0 up
             ip -n {container.name} route add default via {prefix}.1""")
         return container
+
+    def publish_port(self) -> None:
+        """Add a container on Docker's own bridge that publishes a port over IPv4."""
+        container = self.add_bridge("docker0", "172.17.0")
+        self.run(f"""nft 'table ip docker {{ chain c {{ type nat hook prerouting priority -100;
+            tcp dport {PUBLISHED_PORT} dnat to 172.17.0.2:{UNRELATED_PORT}; }}; }}'""")
+        self._unrelated.append(partial(self._connect, PUBLISHED_PORT, container, UNRELATED_PORT))
 
     def reconcile(self, listener: Listener | None = None) -> None:
         """Install weavenet's rules with the agent's own functions. The default listener is the export."""
@@ -109,7 +120,17 @@ class FirewalledHost:
 
     def passes(self, expected: list[bool]) -> list[bool]:
         """Return whether the control port, the sleeve, VXLAN and the export work. `expected` only sets the timeouts."""
-        probes = (self._control, self._sleeve, self._vxlan, self._export)
+        return self._passing((self._control, self._sleeve, self._vxlan, self._export), expected)
+
+    def unrelated_ports_pass(self, *, expected: bool) -> set[bool]:
+        """Return the same for the ports that have nothing to do with weavenet."""
+        return set(self._passing(self._unrelated, [expected] * len(self._unrelated)))
+
+    def dials(self, *, expected: bool) -> bool:
+        """Return whether the host can connect to its peer's control port."""
+        return self._passing([self._dial], [expected])[0]
+
+    def _passing(self, probes: Sequence[Callable[[float], None]], expected: list[bool]) -> list[bool]:
         with ThreadPoolExecutor() as pool:
             timeouts = (PASSED_S if should_pass else DROPPED_S for should_pass in expected)
             errors = [future.exception() for future in list(map(pool.submit, probes, timeouts))]
@@ -118,6 +139,15 @@ class FirewalledHost:
 
     def _control(self, timeout_s: float) -> None:
         self._connect(self._port, self.namespace, self._port, timeout_s)
+
+    def _dial(self, timeout_s: float) -> None:
+        with (
+            self._socket(self.client, socket.SOCK_STREAM, self._port, timeout_s) as listener,
+            self._socket(self.namespace, socket.SOCK_STREAM, 0, timeout_s) as client,
+        ):
+            listener.listen()
+            client.connect((self._client_ip, self._port))
+            listener.accept()[0].close()
 
     def _export(self, timeout_s: float) -> None:
         self._connect(EXPORTED_PORT, self.container, CONTAINER_PORT, timeout_s)

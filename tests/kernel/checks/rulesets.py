@@ -1,6 +1,7 @@
 """The table of real rulesets, with what they do to packets and what the doctor must answer.
 
 The client is 192.0.2.2 or 2001:db8::2 on `eth0`. The export forwards port 8080 to port 80 of 10.32.0.2 or fd00:32::2.
+Each ruleset also closes an unrelated port, in the chains to which the doctor's commands would add their rules.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from core.health.diagnostic import ERROR, INFO, OK, WARNING
+from tests.kernel.checks.firewalled_host import UNRELATED_PORT
 from tests.kernel.foreign_rules import DOCKER, KUBE
 from tests.kernel.kube_proxy_rules import Service, by_nftables
 
@@ -31,6 +33,8 @@ class Row:
     knows_peer: bool = True
     version: int = 4
     port: int = 6783
+    dials: str = ""
+    """`+` or `-` for the connection from the host to its peer, if that is checked."""
 
 
 def iptables(*rules: str) -> str:
@@ -40,7 +44,8 @@ def iptables(*rules: str) -> str:
 def nft(
     rules: str, *, hook: str = "input priority 0", policy: str = "drop", extra: str = "", table: str = "inet t"
 ) -> str:
-    return f"nft 'table {table} {{ {extra}\nchain c {{ type filter hook {hook}; policy {policy}; {rules}\n}}; }}'\n"
+    chain = f"type filter hook {hook}; policy {policy}; tcp dport {UNRELATED_PORT} drop; {rules}"
+    return f"nft 'table {table} {{ {extra}\nchain c {{ {chain}\n}}; }}'\n"
 
 
 def recipe(heading: str) -> str:
@@ -68,6 +73,15 @@ BASICS = "ct state vmap { established : accept, invalid : drop }; iif lo accept;
 NFT_RECIPE = f"nft -f - <<'END'\n{recipe('nftables')}END\n"
 FORWARD = "forward priority 0"
 UFW = "ufw --force enable\n"
+UFW_DOCKER = iptables(
+    "-N DOCKER-USER",
+    "-I FORWARD -j DOCKER-USER",
+    *(f"-A DOCKER-USER -s {subnet} -j RETURN" for subnet in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")),
+    "-A DOCKER-USER -p udp --sport 53 --dport 1024:65535 -j RETURN",
+    "-A DOCKER-USER -d 10.0.0.0/8,172.16.0.0/12,192.168.0.0/16 -p tcp --syn -j DROP",
+)
+ORACLE_CLOUD = iptables("-I INPUT -j REJECT", "-I INPUT -m state --state RELATED,ESTABLISHED -j ACCEPT")
+IN_ZONE = "firewall-cmd --permanent --zone={} --add-interface=eth0; firewall-cmd --reload"
 
 IPTABLES = {
     "closed": Row("- - - +", ERROR, CLOSED, has_remedy=True, knows_peer=False),
@@ -75,12 +89,15 @@ IPTABLES = {
     "closed for the other IP version": Row("+ + + +", OK, CLOSED_IPV6),
     "another mesh port": Row("- - - +", ERROR, CLOSED + PORTS, has_remedy=True, port=7000),
     "ports behind a final reject": Row("- - - +", ERROR, FINAL_REJECT + PORTS, has_remedy=True),
-    "ports before a final reject": Row("+ + + +", OK, PORTS + FINAL_REJECT),
+    "ports before a final reject": Row("+ + + +", WARNING, PORTS + FINAL_REJECT, has_remedy=True, dials="-"),
     "TCP only": Row(
         "+ - - +", WARNING, CLOSED + iptables("-A INPUT -p tcp -m multiport --dports 22,6000:7000 -j ACCEPT")
     ),
     "SYN only": Row("- + + +", ERROR, iptables("-A INPUT -p tcp ! --syn -j DROP")),
-    "closed output": Row("- - - +", ERROR, iptables("-P OUTPUT DROP"), has_remedy=True),
+    "closed output": Row("- - - +", ERROR, iptables("-P OUTPUT DROP"), has_remedy=True, dials="-"),
+    "no outbound connections": Row(
+        "+ + + +", WARNING, iptables("-A OUTPUT -p tcp --syn -j REJECT"), has_remedy=True, dials="-"
+    ),
     "jump and return": Row(
         "- + + +", ERROR, CLOSED + iptables("-N A", "-A INPUT -j A", "-A A -p tcp -j RETURN", "-A A -j ACCEPT")
     ),
@@ -128,7 +145,7 @@ NFTABLES = {
         has_remedy=True,
         version=6,
     ),
-    "recipe": Row("+ + + +", OK, NFT_RECIPE),
+    "recipe": Row("+ + + +", OK, NFT_RECIPE, dials="+"),
     "recipe without peers": Row("+? +? +? +", INFO, NFT_RECIPE, knows_peer=False),
     "recipe over IPv6": Row("- - - +", ERROR, NFT_RECIPE, version=6),
     "kube-proxy": Row("+ + + +", OK, f"nft '{by_nftables([Service(1, '10.32.0.7')])}'", knows_peer=False),
@@ -196,23 +213,39 @@ FRONTENDS = {
     "ufw closed IPv6": Row("- - - +", ERROR, UFW, has_remedy=True, version=6),
     "ufw recipe and a denied export": Row("+ + + +", OK, UFW + recipe("ufw") + "ufw deny 8080"),
     "ufw banned client": Row("+ + + -?", INFO, UFW + recipe("ufw") + "ufw route deny from 192.0.2.2"),
+    "ufw denies outgoing": Row("- - - +", ERROR, UFW + "ufw default deny outgoing", has_remedy=True, dials="-"),
+    "ufw behind the rules of Oracle Cloud": Row("- - - +", ERROR, UFW + ORACLE_CLOUD, has_remedy=True),
+    "ufw-docker": Row("+ + + -", WARNING, UFW + recipe("ufw") + UFW_DOCKER, has_remedy=True),
     "firewalld closed": Row("- - - +", ERROR, "", has_remedy=True, knows_peer=False),
-    "firewalld another zone IPv6": Row(
-        "- - - +",
-        ERROR,
-        "firewall-cmd --permanent --zone=dmz --add-interface=eth0; firewall-cmd --reload",
-        has_remedy=True,
-        version=6,
-    ),
+    "firewalld another zone IPv6": Row("- - - +", ERROR, IN_ZONE.format("dmz"), has_remedy=True, version=6),
+    "firewalld 2 with a zone for the interface": Row("- - - +", ERROR, IN_ZONE.format("dmz"), has_remedy=True),
     "firewalld recipe": Row("+ + + +", OK, recipe("firewalld"), knows_peer=False),
 }
+
+
+def with_iptables(row: Row, backend: str) -> Row:
+    program = "iptables" if row.version == 4 else "ip6tables"
+    drops = (f"{program} -I {chain} -p tcp --dport {UNRELATED_PORT} -j DROP\n" for chain in ("INPUT", "FORWARD"))
+    return replace(row, script="".join((row.script, *drops)).replace("tables ", f"tables-{backend} -w "))
+
+
+def with_nftables(row: Row) -> Row:
+    """Close the port in a table of its own only where that cannot hide what a command opens."""
+    drops = []
+    for hook, chain in (("input", "INPUT"), ("forward", "FORWARD")):
+        has_chain = f"hook {hook}" in row.script or f"-P {chain} DROP" in row.script
+        if row.verdict in (OK, INFO) or not has_chain:
+            drops.append(nft("", hook=f"{hook} priority 10", policy="accept", table=f"inet unrelated_{hook}"))
+    return replace(row, script="\n".join((row.script, *drops)))
+
+
 ROWS = {
     **{
-        f"iptables-{backend} {name}": replace(row, script=row.script.replace("tables ", f"tables-{backend} -w "))
+        f"iptables-{backend} {name}": with_iptables(row, backend)
         for backend in ("nft", "legacy")
         for name, row in IPTABLES.items()
     },
-    **{f"nftables {name}": row for name, row in NFTABLES.items()},
+    **{f"nftables {name}": with_nftables(row) for name, row in NFTABLES.items()},
     **FRONTENDS,
 }
 QUICK = ("iptables-legacy closed", "iptables-nft Docker and Kubernetes", "nftables closed", "nftables recipe")

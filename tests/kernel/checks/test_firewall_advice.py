@@ -180,3 +180,15 @@ def test_advice_for_firewalld_states_that_a_zone_also_opens_the_host(host: Firew
         pytest.skip(str(error))
     (blocked,) = (item for item in host.findings(knows_peer=True) if "from docker_gwbridge" in item.result)
     assert "every port of this host" in blocked.advice.partition("run: ")[0]
+
+
+def test_advice_for_a_service_that_firewalld_blocks_has_no_command(host: FirewalledHost, tmp_path: Path) -> None:
+    host.reconcile(Listener("tcp", BRIDGE, 5432, ((HOST, 80),)))
+    try:
+        host.start_firewalld(tmp_path)
+    except firewalld.UnavailableError as error:
+        pytest.skip(str(error))
+    # None of its zones blocks a service, because it accepts every connection with DNAT before them.
+    host.run("nft insert rule inet firewalld filter_INPUT drop")
+    (blocked,) = (item for item in host.findings(knows_peer=True) if "port 5432" in item.result)
+    assert blocked.advice.startswith("change that rule")

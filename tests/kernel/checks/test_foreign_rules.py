@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from core.health.diagnostic import ERROR, INFO, OK, WARNING
+from core.health.diagnostic import ERROR, INFO, OK, WARNING, Finding
 from datapath.firewall import iptables_accept
 from tests.kernel.agents import firewalld
 from tests.kernel.checks.firewalled_host import EXPORTED_PORT, FirewalledHost
@@ -43,28 +43,52 @@ def compare(host: FirewalledHost, row: Row) -> list[str]:
     for subject, outcome in zip(subjects, outcomes, strict=True):
         (result,) = (finding.result for finding in findings if subject in finding.result)
         assert result.startswith(ANSWERS[outcome[-1]]), result
+    if row.dials:
+        assert host.dials(expected=row.dials == "+") == (row.dials == "+")
+        (result,) = (finding.result for finding in findings if "outbound connections" in finding.result)
+        assert result.startswith(ANSWERS[row.dials]), result
     assert max((finding.verdict for finding in findings), key=(OK, INFO, WARNING, ERROR).index) == row.verdict, findings
-    return [finding.advice.partition("run: ")[2] for finding in findings]
+    return commands_of(findings)
+
+
+def commands_of(findings: list[Finding]) -> list[str]:
+    return [command for finding in findings if (command := finding.advice.partition("run: ")[2])]
+
+
+def follow_advice(host: FirewalledHost, commands: list[str], *, knows_peer: bool) -> None:
+    """Run the doctor's commands until it has none. It names one obstacle at a time, such as input before output."""
+    followed: list[str] = []
+    assert host.unrelated_ports_pass(expected=False) == {False}
+    while commands:
+        assert not set(commands).intersection(followed), "the advice is repeated"
+        host.run("\n".join(commands))
+        assert host.unrelated_ports_pass(expected=False) == {False}, commands
+        followed += commands
+        commands = commands_of(host.findings(knows_peer=knows_peer))
 
 
 def check_row(name: str, directory: Path) -> None:
     row = ROWS[name]
     with ExitStack() as stack:
         host = FirewalledHost(stack, version=row.version, port=row.port)
-        compare(host, replace(row, outcomes=ALL_OPEN.outcomes, verdict=OK))
+        # firewalld accepts every published port.
+        if row.version == 4 and not name.startswith("firewalld"):
+            host.publish_port()
+        all_open = replace(row, outcomes=ALL_OPEN.outcomes, verdict=OK, dials="+" if row.knows_peer else "")
+        compare(host, all_open)
+        assert host.unrelated_ports_pass(expected=True) == {True}
         try:
             if name.startswith("ufw"):
                 host.install_ufw(directory)
             elif name.startswith("firewalld"):
-                host.start_firewalld(directory)
+                host.start_firewalld(directory, firewalld.Firewalld2 if "firewalld 2" in name else firewalld.Firewalld)
         except (UnavailableError, firewalld.UnavailableError) as error:
             pytest.skip(str(error))
         host.run(row.script)
         host.reconcile()
-        commands = compare(host, row)
+        follow_advice(host, compare(host, row), knows_peer=row.knows_peer)
         if row.has_remedy:
-            host.run("\n".join(commands))
-            compare(host, replace(row, outcomes=ALL_OPEN.outcomes, verdict=OK))
+            compare(host, all_open)
 
 
 @pytest.mark.parametrize("name", QUICK)
