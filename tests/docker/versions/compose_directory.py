@@ -49,7 +49,7 @@ class Directory:
     def refusal(self, script: str) -> str:
         result = self.try_run(script)
         assert result.returncode, result
-        assert "Traceback" not in result.stderr
+        assert "Traceback" not in result.stderr, result.stderr
         return result.stderr
 
     def write(self, name: str, text: str) -> None:

@@ -102,6 +102,7 @@ def test_other_settings_and_variables_of_the_shell_are_refused_before_the_stop(p
     started = "docker inspect --format '{{.State.StartedAt}}' settings-db-1"
     first_start = a(started)
 
+    b.write(".env", "")
     refusal = a.refusal(send)
     assert "takes PASSWORD, STORE from your shell" in refusal
     assert "(variable MODE)" in refusal
