@@ -8,7 +8,7 @@ from __future__ import annotations
 from tests.docker.versions.docker_pair import ADDRESSES, Pair
 
 SERVER = """
-import os, socket, subprocess, sys
+import contextlib, os, socket, subprocess, sys
 listener = socket.create_server((sys.argv[1], 22))
 if os.fork():
     sys.exit()
@@ -16,6 +16,10 @@ while True:
     with listener.accept()[0] as connection, connection.makefile("rb", buffering=0) as stream:
         user, group, command = stream.readline().decode().split(" ", 2)
         subprocess.run(command, shell=True, stdin=connection, stdout=connection, user=int(user), group=int(group))
+        # Closing with unread input would reset the connection.
+        with contextlib.suppress(OSError):
+            connection.shutdown(socket.SHUT_WR)
+            stream.readall()
 """
 CLIENT = """#!/usr/bin/python3
 import os, socket, sys, threading
