@@ -97,10 +97,12 @@ def test_doctor_suggests_a_rule_for_a_foreign_nftables_drop_chain(lab: Lab) -> N
         run_on_a(
             lab, "sh", "-ec", "ip link add docker_gwbridge type bridge; ip addr add 172.18.0.1/16 dev docker_gwbridge"
         )
-        assert 'inet theirs way iifname "docker_gwbridge" accept' in finding_text(lab, "firewall", WARNING)
+        assert 'inet theirs way iifname "docker_gwbridge" oifname "to-B" accept' in finding_text(
+            lab, "firewall", WARNING
+        )
         run_on_a(lab, "ip", "link", "del", "docker_gwbridge")
         expose(lab)
-        assert 'inet theirs way iifname "weave" accept' in finding_text(lab, "firewall", ERROR)
+        assert 'inet theirs way iifname "weave" oifname "to-B" accept' in finding_text(lab, "firewall", ERROR)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
         run_on_a(lab, "nft", "delete", "table", "inet", "theirs")
