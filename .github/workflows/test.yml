@@ -40,7 +40,11 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - name: Build the programs of Kubernetes
+      # Without it, the tests that need programs from conda-forge are skipped, including every move over SSH.
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - name: Fetch the programs of Kubernetes
         if: matrix.target == 'test-system' || matrix.target == 'test-compatibility'
         run: make kubernetes
       - run: make ${{ matrix.target }} ${{ matrix.target == 'chaos' && 'MINUTES=60' || '' }}
