@@ -273,10 +273,10 @@ class Simulation:
         self, host: Host, user: str, kind: str, address: str = "", label: str = "", *, subnet: str = ""
     ) -> Any:
         """Record a request and return its id. Any: a RequestId, which only events need to know."""
-        request = host.next_request()
-        self.expected.record_request(
-            host.index, request, Pending(user, kind, self.world.now_us, address, label, subnet)
-        )
+        request, holder = host.next_request(), self.expected.users[host.index].get(user)
+        removes = holder.addresses if holder is not None and kind in ("detach", "hide") else ()
+        pending = Pending(user, kind, self.world.now_us, address, label, subnet, removes)
+        self.expected.record_request(host.index, request, pending)
         return request
 
     def new_user(self, host: Host, name: str, *, is_attached: bool) -> bool:

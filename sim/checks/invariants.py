@@ -53,6 +53,8 @@ I39 Also during faults, a service forwards to its reachable, healthy endpoints, 
 I40 A host without any path leaves the DNS records and services of the others within 25 s, or 60 s if a disk fails.
 I41 On a healthy network, a saved fact reaches all connected hosts within 5 s.
 I42 A working agent repairs within 3 s what its kernel reports as deleted or changed.
+I43 After faults end, each link uses the best transport that the hosts and the path between them allow.
+I44 An acknowledged `weave detach` or `weave hide` has removed the addresses, and the interface with the last of them.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
@@ -60,7 +62,7 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 `networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
 `address_requests`, I32 in `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I35 in `restored_facts`,
 I36 and I37 in `separation`, I38 in `forbidden_traffic`, I39 in `service_availability`, I40 in `lost_hosts`, I41 and I42
-in `notifications`, and the others here, in `rings` and in `replicas`.
+in `notifications`, I43 in `transports`, I44 in `detachments`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -86,6 +88,7 @@ from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.action import Action
 from sim.checks import (
+    detachments,
     host_facts,
     lost_hosts,
     notifications,
@@ -95,6 +98,7 @@ from sim.checks import (
     running_containers,
     service_availability,
     traffic,
+    transports,
 )
 from sim.checks import services as serving
 from sim.checks.acknowledged_writes import WriteChecks
@@ -202,9 +206,11 @@ class Checks:
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
-        """Check I2 on the addresses in a response, I3 on the host that allocated them, I17, I27 and I29."""
+        """Check I2 on the addresses in a response, I3 on the host that allocated them, I17, I27, I29 and I44."""
         self._writes.observer.answered(host, answer)
         pending = self._expected.pending[host.index].get(answer.request)
+        if pending and isinstance(answer.reply, Ok):
+            detachments.acknowledged(self._simulation, host, pending)
         if pending and (user := self._expected.users[host.index].get(pending.user)):
             if not isinstance(answer.reply, Ok):
                 self._availability.refused(host, pending, answer.reply.why)
@@ -375,6 +381,7 @@ class Checks:
             problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
+        problems.extend(transports.unfinished(self._simulation, replicas))
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._ephemeral.unfinished(replicas))
         problems.extend(self._purge.unfinished(replicas))

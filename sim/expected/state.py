@@ -72,6 +72,8 @@ class Pending:
     """The label of the pod that is being attached; empty for other containers."""
     subnet: str = ""
     """The subnet to allocate in, or the manually assigned address, as a CIDR; empty for the default subnets."""
+    removes: tuple[str, ...] = ()
+    """The addresses that a `detach` or `hide` takes from the user."""
 
 
 @dataclass(frozen=True, slots=True)
