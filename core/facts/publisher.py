@@ -4,7 +4,7 @@ A derived fact follows from local state, such as Docker's containers. Its compon
 often as it likes, and never compares, measures the stream or retries. The publisher:
 
 - writes a fact at once if it differs from the published one and its priority has room (`core.facts.priorities`);
-- evicts the least important facts when the stream fills up;
+- evicts the least important facts when a more important one waits, or when the stream fills up;
 - retries the facts that are waiting when there is more room;
 - writes all facts again in a new incarnation.
 
@@ -19,7 +19,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from core.facts.index import FactIndex
-from core.facts.priorities import Priority
+from core.facts.priorities import EVICTION_SIZE, Priority
 from core.facts.recovery import Recovery, types_with
 from core.facts.types import Body, gone, put
 from core.ordered_set import OrderedSet
@@ -27,9 +27,8 @@ from core.types import PeerName
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, size_of
 
 B = TypeVar("B", bound=Body)
-EVICTION_ORDER = tuple(priority for priority in reversed(Priority) if priority.evict_below_size)
-NO_EVICTION_SIZE = max(priority.evict_below_size for priority in Priority)
-"""With this many free bytes, no fact is evicted."""
+RANKS = {priority: rank for rank, priority in enumerate(Priority)}
+EVICTION_ORDER = tuple(priority for priority in reversed(Priority) if priority.is_evictable)
 
 
 class OwnStream(Protocol):
@@ -65,6 +64,8 @@ class Publisher:
         self._evictable: dict[Priority, OrderedSet[str]] = {priority: OrderedSet() for priority in EVICTION_ORDER}
         self._waiting: dict[str, int] = {}
         """The bytes that each fact needs that did not fit."""
+        self._newly_waiting: OrderedSet[str] = OrderedSet()
+        """Those of them for which nothing has been evicted yet."""
         self._origin = stream.facts.me
         self._least_room = 0
         """The least room since the waiting facts were last tried. Only more than that is worth another attempt."""
@@ -119,26 +120,42 @@ class Publisher:
             self._write_again()
         self.make_room()
         if self._waiting:
+            self._make_room_for_newly_waiting()
             room = self._stream.room_for(Priority.HOST)
             has_more_room, self._least_room = room > self._least_room, room
             if has_more_room:
                 self._retry()
 
     def make_room(self, needed_size: int = 0) -> None:
-        """Evict facts as if the stream held `needed_size` more bytes. Within a priority, the largest go first."""
+        """Keep room for requests: evict facts as if the stream held `needed_size` more bytes."""
+        self._evict_until(EVICTION_SIZE + needed_size, Priority.REQUEST)
+
+    def room_after_eviction(self, priority: Priority) -> int:
+        """Return the bytes that new facts of a priority may take if all less important ones give way. O(those)."""
+        lower = (keys for other, keys in self._evictable.items() if RANKS[other] > RANKS[priority])
+        free_size = self._stream.size_left + sum(self._declared_size(key) for keys in lower for key in keys)
+        return max(0, free_size - priority.reserved_size) if self._stream.room_for(Priority.HOST) else 0
+
+    def _make_room_for_newly_waiting(self) -> None:
+        keys, self._newly_waiting = self._by_priority(self._newly_waiting), OrderedSet()
+        for key in keys:
+            if key in self._waiting and self._declared_size(key) <= FACT_BODY_SIZE_MAX:
+                priority = self._declared[key].priority
+                self._evict_until(priority.reserved_size + self._waiting[key], priority)
+                self._retry_one(key)
+
+    def _evict_until(self, free_size: int, for_priority: Priority) -> None:
+        """Evict facts of lower priorities until so many bytes are free. Within a priority, the largest go first."""
         stream = self._stream
-        if stream.size_left - needed_size >= NO_EVICTION_SIZE:
-            return
         for priority, keys in self._evictable.items():
-            target_size = priority.evict_below_size + needed_size
-            if stream.size_left >= target_size:
-                continue
+            if stream.size_left >= free_size or RANKS[priority] <= RANKS[for_priority]:
+                return
             candidates = sorted(keys, key=self._declared_size)
-            while candidates and stream.size_left < target_size:
+            while candidates and stream.size_left < free_size:
                 key = candidates.pop()
                 self._evict(key)
                 self.changed.append(key)
-                # `needed_size` is an estimate, so the fact may fit after all.
+                # The needed size is an estimate, so the fact may fit after all.
                 self._least_room = 0
 
     def _write_again(self) -> None:
@@ -151,11 +168,14 @@ class Publisher:
 
     def _retry(self) -> None:
         for key in self._by_priority(self._waiting):
-            if self._waiting[key] <= self._room_for(key):
-                self._write(key)
-                if key not in self._waiting:
-                    self.changed.append(key)
+            self._retry_one(key)
         self._least_room = self._stream.room_for(Priority.HOST)
+
+    def _retry_one(self, key: str) -> None:
+        if self._waiting[key] <= self._room_for(key):
+            self._write(key)
+            if key not in self._waiting:
+                self.changed.append(key)
 
     def _write(self, key: str) -> None:
         """Make the stream hold a declared fact, or else let the fact wait."""
@@ -171,7 +191,7 @@ class Publisher:
                 return
             self._stream.write(change, replaced_size=replaced_size)
         self._waiting.pop(key, None)
-        if priority.evict_below_size:
+        if priority.is_evictable:
             self._evictable[priority].add(key)
 
     def _room_for(self, key: str) -> int:
@@ -182,7 +202,8 @@ class Publisher:
 
     def _leave_out(self, key: str, growth: int) -> None:
         """Let a fact wait. Its outdated version remains only if its priority is never evicted."""
-        if self._declared[key].priority.evict_below_size:
+        self._newly_waiting.add(key)
+        if self._declared[key].priority.is_evictable:
             self._evict(key)
         else:
             self._wait(key, growth)
@@ -208,12 +229,12 @@ class Publisher:
             return
         self._keys[type(declaration.body)].remove(key)
         self._waiting.pop(key, None)
-        if declaration.priority.evict_below_size:
+        self._newly_waiting.discard(key)
+        if declaration.priority.is_evictable:
             self._evictable[declaration.priority].discard(key)
 
     def _by_priority(self, keys: Collection[str]) -> list[str]:
-        order = list(Priority)
-        return sorted(keys, key=lambda key: order.index(self._declared[key].priority))
+        return sorted(keys, key=lambda key: RANKS[self._declared[key].priority])
 
     def _declared_size(self, key: str) -> int:
         return size_of(put(key, self._declared[key].body))

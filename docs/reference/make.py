@@ -87,21 +87,22 @@ def _fact_recovery() -> list[str]:
 
 
 def _fact_priorities() -> list[str]:
-    from core.facts.priorities import Priority
+    from core.facts.priorities import EVICTION_SIZE, Priority
     from crdt.fact import STREAM_SIZE_MAX
 
     lines = [
         "## Priorities",
         "",
         f"A host's stream holds {STREAM_SIZE_MAX // 1024:,} KiB. A request that does not fit is rejected.",
-        "A derived fact waits until there is room. Eviction starts at the bottom of this table.",
+        "A derived fact that does not fit evicts those below it in this table, from the bottom, or else waits.",
+        f"Facts are also evicted when less than {EVICTION_SIZE // 1024} KiB are free.",
         "",
-        "| Facts | KiB that a new one must leave free | Evicted below this many free KiB |",
+        "| Facts | KiB that a new one must leave free | Can be evicted |",
         "|---|---|---|",
     ]
     for priority in Priority:
-        evicted_below = priority.evict_below_size // 1024 or "Never"
-        lines.append(f"| {priority.description} | {priority.reserved_size // 1024} | {evicted_below} |")
+        evictable = "Yes" if priority.is_evictable else "No"
+        lines.append(f"| {priority.description} | {priority.reserved_size // 1024} | {evictable} |")
     return lines
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from core.context import Context
 from core.facts.index import FactIndex
-from core.facts.priorities import Priority
+from core.facts.priorities import EVICTION_SIZE, Priority
 from core.facts.types import EndpointRecord, EnforcedRecord, ShortIdRecord, put
 from core.persistence.pending_writes import PendingWrites
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, Origin
@@ -68,9 +68,44 @@ def test_largest_fact_of_the_lowest_priority_is_evicted_first(host: Host) -> Non
     host.publish("container", Priority.CONTAINER, 12_000)
     host.publish("large labels", Priority.LABELS)
     host.publish("small labels", Priority.LABELS, 5_000)
-    host.leave_free(Priority.LABELS.evict_below_size)
+    host.leave_free(EVICTION_SIZE)
     assert list(host.published()) == ["container", "small labels"]
     assert host.publisher.changed == ["large labels"]
+
+
+@pytest.mark.parametrize(
+    ("higher", "lower"),
+    [
+        (Priority.ENDPOINT, Priority.LABELS),
+        (Priority.ENDPOINT, Priority.CONTAINER),
+        (Priority.CONTAINER, Priority.UNATTACHED),
+        (Priority.LABELS, Priority.DIAGNOSTIC),
+        (Priority.PROJECT, Priority.PLACED_CONTAINER),
+    ],
+)
+def test_waiting_fact_evicts_one_of_a_lower_priority(host: Host, higher: Priority, lower: Priority) -> None:
+    host.publish("lower", lower)
+    host.leave_free(higher.reserved_size)
+    host.publish("higher", higher, 5_000)
+    host.publisher.reconcile()
+    assert list(host.published()) == ["higher"]
+    assert host.publisher.changed == ["lower", "higher"]
+
+
+def test_fact_evicts_none_of_its_own_priority_and_none_if_it_can_never_fit(host: Host) -> None:
+    host.publish("labels", Priority.LABELS)
+    host.leave_free(Priority.CONTAINER.reserved_size)
+    host.publish("more labels", Priority.LABELS)
+    host.publish("oversized", Priority.CONTAINER, FACT_BODY_SIZE_MAX)
+    host.publisher.reconcile()
+    assert list(host.published()) == ["labels"]
+
+
+def test_less_important_facts_count_as_room_for_a_decision(host: Host) -> None:
+    host.publish("more important", Priority.PLACED_CONTAINER)
+    host.publish("less important", Priority.DIAGNOSTIC)
+    host.leave_free(Priority.LARGE_WORKLOAD.reserved_size)
+    assert 8_000 < host.publisher.room_after_eviction(Priority.LARGE_WORKLOAD) < 11_000
 
 
 def test_waiting_facts_return_by_priority_unless_they_were_withdrawn(host: Host) -> None:
@@ -86,11 +121,11 @@ def test_waiting_facts_return_by_priority_unless_they_were_withdrawn(host: Host)
     assert list(host.published()) == ["running", "stopped"]
 
 
-@pytest.mark.parametrize("priority", [priority for priority in Priority if priority.evict_below_size])
+@pytest.mark.parametrize("priority", [priority for priority in Priority if priority.is_evictable])
 def test_evicted_fact_does_not_flap_at_the_limit(host: Host, priority: Priority) -> None:
     host.publish("key", priority, 100)
-    host.leave_free(priority.evict_below_size)
-    host.leave_free(priority.evict_below_size + 5_000)
+    host.leave_free(EVICTION_SIZE)
+    host.leave_free(EVICTION_SIZE + 5_000)
     assert not host.published()
 
 
