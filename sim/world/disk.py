@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from core.config import Recovered
 from core.effects import Persist
 from crdt.fact import Origin, StreamHead
-from crdt.store import Equivocation, Joined, Stale, Store
+from crdt.store import Corrupt, Equivocation, Joined, Stale, Store
 
 TAIL_MAX = 4096
 """Number of unsynced commits that triggers a checkpoint, as in a real WAL."""
@@ -258,11 +258,16 @@ class Disk:
     def _merge(self, store: Store, persist: Persist) -> None:
         for delta in persist.deltas:
             result = store.join(delta)
-            # After a restore, the peers' version of this host's stream can follow a commit of its own with the same
-            # number. The real journal also keeps the first of them.
-            is_fork = isinstance(result, Equivocation) and delta.origin.peer == self._peer and delta.since == 0
-            has_lost_state = self.lifetime is not self._first_lifetime
-            if not (isinstance(result, Joined | Stale) or (is_fork and has_lost_state)):
+            if isinstance(result, Joined | Stale):
+                continue
+            is_fork = isinstance(result, Equivocation | Corrupt) and delta.origin.peer == self._peer
+            if not is_fork or self.lifetime is self._first_lifetime:
                 raise BrokenJournal(f"{self._peer}: journal cannot be replayed: {result}")
+            # After a restore, the peers' version of this host's stream can follow a commit of its own with the same
+            # number. The real journal keeps the first of two versions of equal length. It mixes others, and discards
+            # that stream when it next opens, because the fingerprint is wrong.
+            if isinstance(result, Corrupt):
+                store.drop(delta.origin)
+                self._incarnation = max(self._incarnation, delta.origin.incarnation + 1)
         for origin in persist.dropped:
             store.drop(origin)

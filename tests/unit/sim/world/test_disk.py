@@ -207,6 +207,21 @@ def test_a_restored_host_keeps_its_own_version_of_a_stream_of_which_peers_have_a
     assert disk.head(ME) == writer.stream.head
 
 
+@pytest.mark.parametrize("dropped", [(), (ME,)])
+def test_a_restored_host_discards_a_stream_that_mixes_its_version_with_a_longer_one(
+    dropped: tuple[Origin, ...],
+) -> None:
+    disk = Disk("me")
+    disk.roll_back()
+    Writer(disk).write()
+    theirs = Stream.empty(ME).append([Change(f"key/{number}", "kind.1", b"y") for number in range(2)])
+    disk.begin(Persist(Ticket(2), (theirs.delta(1),), dropped, True))
+    disk.write()
+    disk.finish()
+    assert disk.head(ME) is None
+    assert disk.recover(0).origin.incarnation > ME.incarnation
+
+
 def test_a_fork_breaks_a_journal_that_has_lost_nothing() -> None:
     disk = Disk("me")
     receive_fork(disk)
