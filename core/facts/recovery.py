@@ -21,7 +21,7 @@ class Recovery(Flag):
     BY_ALLOCATOR = auto()
     """See `core.ipam.allocation.recovery`."""
     BY_PEERS = auto()
-    """See `core.membership.lost_records`, and `core.membership.inheritance` for a writer that is purged."""
+    """See `core.membership.lost_records`, `core.membership.inheritance` and `core.mesh.connections.stored_sides`."""
     FROM_JOURNAL = auto()
     DROPPED = auto()
 
@@ -70,6 +70,7 @@ RULES: dict[type[types.Body], Rule] = {
     types.TargetRecord: Rule(Recovery.FROM_JOURNAL, loss=_LATER_TARGETS),
     types.TargetList: Rule(Recovery.FROM_JOURNAL, loss=_LATER_TARGETS),
     types.ForgottenRecord: Rule(Recovery.ADOPTED | Recovery.FROM_JOURNAL, keys.FORGOTTEN_PREFIX),
+    types.SeparationRecord: Rule(Recovery.ADOPTED | Recovery.BY_PEERS, keys.separation_key()),
     types.RetiredRecord: Rule(Recovery.ADOPTED, keys.RETIRED_PREFIX),
     types.PurgedRecord: Rule(Recovery.ADOPTED, keys.PURGED_PREFIX),
     types.TakeoverRecord: Rule(Recovery.DROPPED, loss="An unfinished `weave rmpeer`"),

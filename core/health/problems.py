@@ -132,6 +132,8 @@ class Problem(StrEnum):
 
     # Warnings about other hosts and applications.
     PEER_UNREACHABLE = "peer-unreachable"
+    PEERS_SEPARATED = "peers-separated"
+    """Hosts that `weave forget` has separated from this one are still connected, but will not reconnect."""
     WRITE_CONFLICT = "write-conflict"
     """A policy, a namespace or a service was changed differently on hosts that had not heard from each other."""
     PEER_JOURNAL_UNWRITABLE = "peer-journal-unwritable"

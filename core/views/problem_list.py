@@ -30,6 +30,7 @@ from core.views.containers import CONNECTED, THIS_HOST, host_states
 from core.views.past_status import NOT_IN_HISTORY
 from core.views.projects.types import Projects
 from core.views.projects.view import project_view
+from core.views.separated_hosts import separated_host_problems
 from core.views.shared_dns_names import shared_name_problems
 from core.views.status import Status
 from core.views.unreachable_hosts import with_unreachable_hosts
@@ -51,6 +52,7 @@ def all_problems(
     reached = {peer: None for peer, state in states.items() if state in (THIS_HOST, CONNECTED)}
     problems = (
         *with_unreachable_hosts(list_problems(status), status, facts, states),
+        *separated_host_problems(status, facts, states),
         *container_findings.unhealthy_containers(facts, reached),
         *(projects or project_view(status, facts)).problems,
         *container_findings.differing_containers(facts, reached),

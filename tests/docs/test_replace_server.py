@@ -72,6 +72,16 @@ def _check_new_server(shells: dict[str, Shell]) -> None:
         eventually(lambda name=name: "Warning" not in shells[name].run("weave status"), f"no warning on {name}")
 
 
+def _check_restart(shells: dict[str, Shell]) -> None:
+    """Restart all agents, and check that the homes connect to the new server again."""
+    for name in (*HOMES, NEW_SERVER):
+        shells[name].run("weave stop")
+    for name in (*HOMES, NEW_SERVER):
+        shells[name].run("weave launch --resume")
+    connected = "weave status connections | grep -c 'established.*(home.)' || :"
+    eventually(lambda: shells[NEW_SERVER].run(connected) == str(len(HOMES)), "the homes after a restart")
+
+
 def test_a_locked_network_admits_the_new_server_and_revokes_the_old_one(network: HomeNetwork) -> None:
     home = network.shells["home1"]
     eventually(lambda: "(home2)" in home.run("weave status peers"), "all members on home1")
@@ -83,6 +93,7 @@ def test_a_locked_network_admits_the_new_server_and_revokes_the_old_one(network:
         if "weave reset" in example.text:
             assert "Revoked the key" in home.run(f"weave revoke {SERVER}")
     _check_new_server(network.shells)
+    _check_restart(network.shells)
 
 
 def test_homes_move_to_the_new_server_and_find_it_again_without_its_target(network: HomeNetwork) -> None:
@@ -90,6 +101,7 @@ def test_homes_move_to_the_new_server_and_find_it_again_without_its_target(netwo
     for example in _recipe():
         follow(example, network, PAGE)
     _check_new_server(shells)
+    _check_restart(shells)
 
     # The only target of the relaunched host leads nowhere, and the other host at home is down.
     shells["home2"].run("weave stop")

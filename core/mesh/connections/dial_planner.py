@@ -14,23 +14,25 @@ from core.facts.types import (
     LinkRecord,
     PeerRecord,
     RetiredRecord,
+    SeparationRecord,
     SubnetPeerRecord,
     TargetRecord,
     UnderlayRecord,
 )
 from core.mesh.connections.dial_plan import DialPlan, Rule
 from core.mesh.connections.dial_rules import Situation, plan_dials
-from core.mesh.connections.operator_splits import find_separation, separated_neighbours
+from core.mesh.connections.operator_splits import OperatorSplits
 from core.mesh.connections.operator_targets import OperatorTargets
 from core.mesh.connections.peer_locations import parse_address, reported_addresses
 from core.mesh.connections.remembered_addresses import Remembered, RememberedAddresses
 from core.mesh.connections.sessions import Sessions
 from core.mesh.connections.shared_subnets import dialable_targets
+from core.mesh.connections.sides import Peers
 from core.mesh.transports.transport_selection import HOLD
 from core.persistence.previous_incarnations import previous_incarnations
 from core.types import HostPort, PeerName
 
-INPUTS = (UnderlayRecord, PeerRecord, ForgottenRecord, HomeRecord, RetiredRecord, TargetRecord)
+INPUTS = (UnderlayRecord, PeerRecord, ForgottenRecord, HomeRecord, RetiredRecord, SeparationRecord, TargetRecord)
 """The facts of other hosts that the rules read. Links change far more often, so they are read at `select`."""
 OWN_INPUTS = (LinkRecord, LastAddresses, SubnetPeerRecord)
 
@@ -38,10 +40,11 @@ OWN_INPUTS = (LinkRecord, LastAddresses, SubnetPeerRecord)
 class DialPlanner:
     """The current plan."""
 
-    def __init__(self, context: Context, sessions: Sessions, targets: OperatorTargets) -> None:
+    def __init__(self, context: Context, sessions: Sessions, targets: OperatorTargets, splits: OperatorSplits) -> None:
         self._context = context
         self._sessions = sessions
         self._targets = targets
+        self._splits = splits
         self._addresses = RememberedAddresses(context, sessions.own_links)
         self._remembered = Remembered()
         self._reported: dict[str, PeerName] = {}
@@ -61,8 +64,8 @@ class DialPlanner:
         self.selected, self.served = peers, served
         self._reported = reported_addresses(context.facts, context.me, peers) if context.config.discovery else {}
         self._targets.identify(served)
-        if context.facts.has(ForgottenRecord) or context.facts.has(RetiredRecord):
-            # Any link may show on which side a host is, or that a removed host is alive.
+        if any(map(context.facts.has, (ForgottenRecord, SeparationRecord, RetiredRecord))):
+            # Any link may show who is at a target, that a forgotten peer has no relay, or that a removed one is alive.
             self._state = ()
 
     def refresh(self) -> bool:
@@ -72,7 +75,7 @@ class DialPlanner:
             self._read_versions()
         state = (
             self._versions,
-            (context.excluded, context.nodes, context.network.reached, self._is_catching_up),
+            (context.excluded, context.nodes, context.network.reached, self.has_synchronised, self._is_catching_up),
             (sessions.own_links.private_version, sessions.terminations, len(sessions.links)),
             (self._targets.version, self.selected, self.served, self._reported),
         )
@@ -80,10 +83,14 @@ class DialPlanner:
             return False
         self._state = state
         self._targets.update_forgotten()
-        self._release_separated()
-        separation = find_separation(context, sessions.links)
+        if self._targets.version and not self._is_catching_up:
+            self._splits.convert_earlier_commands()
+            if self.has_synchronised:
+                self._splits.update(self._targets.named_peers)
+        separation = self._splits.separation(sessions.links)
+        self._release_links(separation.separated)
         if context.config.discovery:
-            self._remembered = self._addresses.update(separation.cut_off)
+            self._remembered = self._addresses.update(separation.separated)
         situation = Situation(
             context.config,
             facts,
@@ -122,6 +129,10 @@ class DialPlanner:
                 peers[HostPort(host, target.port)] = peer
         return peers
 
+    def searched_peers(self) -> Peers:
+        """Return the members that this host dials at a remembered address while they are unreachable."""
+        return frozenset((*self._remembered.latest, *self._remembered.on_subnets)).difference(self.plan.excluded)
+
     def _read_versions(self) -> None:
         """Read what changes only with the facts, which an idle host need not do at every event."""
         context, facts = self._context, self._context.facts
@@ -130,8 +141,8 @@ class DialPlanner:
         is_new = not self.has_synchronised and not context.store.seq(facts.me)
         self._is_catching_up = is_new or bool(previous_incarnations(context))
 
-    def _release_separated(self) -> None:
+    def _release_links(self, separated: Peers) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""
-        for peer in separated_neighbours(self._context.facts, self._context.me):
-            if peer not in self._sessions.links:
+        for peer, _ in self._sessions.own_links.all() if separated else ():
+            if peer in separated and peer not in self._sessions.links:
                 self._context.timer(HOLD + peer, 0)

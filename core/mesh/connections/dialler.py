@@ -51,6 +51,7 @@ from core.mesh.connections.dial_plan import DialPlan, Rule, TargetDial
 from core.mesh.connections.dial_planner import DialPlanner
 from core.mesh.connections.forget_request import as_targets
 from core.mesh.connections.member_backoff import MEMBER_TIMER, MemberBackoff
+from core.mesh.connections.operator_splits import DECIDE, OperatorSplits
 from core.mesh.connections.operator_targets import OperatorTargets
 from core.mesh.connections.peer_locations import is_ipv6_target, parse_address
 from core.mesh.connections.session import Closed, limit_of
@@ -136,14 +137,15 @@ class DialTarget:
 class Dialler(Component):
     """Follows the plan, and keeps the backoff of each target."""
 
-    timers = (RETRY, MEMBER_TIMER)
+    timers = (RETRY, MEMBER_TIMER, DECIDE)
 
     def __init__(self, context: Context, sessions: Sessions, attempts: DialAttempts) -> None:
         self._context = context
         self._sessions = sessions
         self._attempts = attempts
         self._targets = OperatorTargets(context, sessions)
-        self._planner = DialPlanner(context, sessions, self._targets)
+        self._splits = OperatorSplits(context)
+        self._planner = DialPlanner(context, sessions, self._targets, self._splits)
         self.members = MemberBackoff(context, sessions, attempts, self.has_target)
         self._dial_targets: dict[str, DialTarget] = {}
         self._by_link: dict[LinkId, str] = {}
@@ -207,16 +209,16 @@ class Dialler(Component):
         if why := self._targets.refusal(tuple(after)):
             self._context.refuse(request, why)
             return
-        self._targets.forget([target for target in named if target not in after], {})
+        self._targets.remove([target for target in named if target not in after])
         self._add_named(command.peers)
         self._context.answer(request)
 
     def forget(self, request: RequestId, command: Forget) -> None:
-        """Stop dialling targets. Open connections are kept."""
+        """Remove targets, and respond with the hosts that this separates. Open connections are kept."""
         targets = as_targets(command.peers, self._targets.named, self._context.config.port)
-        notes = self._targets.forget(targets, self._planner.known_peers())
+        result = self._targets.forget(targets, self._planner.known_peers(), self._planner.searched_peers())
         self.select(self._planner.selected, self._planner.served)
-        self._context.answer(request, notes)
+        self._splits.forgotten(request, result)
 
     def follow(self, targets: OrderedSet[str]) -> None:
         """Dial the nodes that the API server lists, and no longer those that it listed before."""
@@ -349,7 +351,6 @@ class Dialler(Component):
         if target is not None:
             self._drop_if_unwanted(self._dial_targets[target])
         self.members.session_down(closed)
-        # The peers behind this one may now be on the other side of a separation.
         self._follow_plan()
         self.dial_due()
 
@@ -370,12 +371,15 @@ class Dialler(Component):
             self.dial_due()
 
     def timer(self, name: str) -> None:
-        """Dial what is due."""
+        """Dial or decide what is due."""
         if name == MEMBER_TIMER:
             self.members.timer()
-            return
-        self._armed_ms = None
-        self.dial_due()
+        elif name == DECIDE:
+            self._splits.timer()
+            self.facts_changed()
+        else:
+            self._armed_ms = None
+            self.dial_due()
 
     def has_session(self, entry: DialTarget) -> bool:
         """Return whether the peer at a target has a session with this host."""

@@ -1,4 +1,4 @@
-"""Matches the arguments of `weave forget` with this host's targets, and reports those that remove nothing.
+"""Matches the arguments of `weave forget` with this host's targets, and words the command's response.
 
 An argument selects the targets with the same host and port. It does not select its peer's other targets: after a peer
 has moved, repeating `weave forget OLD` must not remove the new address.
@@ -7,12 +7,30 @@ has moved, repeating `weave forget OLD` must not remove the new address.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
+from core.ipam.peer_names import PeerLabels
+from core.mesh.connections.sides import Sides
 from core.types import PeerName, host_port_of
+
+NOT_SEPARATED = "nobody is separated by this command, because other targets still join these hosts\n"
+NO_ROOM = (
+    "nobody is separated by this command, because there is no room to store the groups, which may have about 900 "
+    "hosts in all; to keep them apart, block the control port between them\n"
+)
+
+
+class ForgetResult(NamedTuple):
+    """What `weave forget` has done with its arguments."""
+
+    peers: tuple[PeerName, ...]
+    """The connected peers that have ceased to be targets. The command may separate them from this host."""
+    notes: str
+    """Lines for the operator."""
 
 
 def as_targets(arguments: Iterable[str], named: Iterable[str], default_port: int) -> tuple[str, ...]:
@@ -47,6 +65,25 @@ def unmatched_notes(
             targets = shlex.join(remaining[peer])
             notes.append(f"{argument} remains a target as {targets}; to remove it, run: weave forget {targets}\n")
     return "".join(notes)
+
+
+def unreachable_note(labels: PeerLabels, peer: PeerName) -> str:
+    """Return the line for a forgotten member that is down."""
+    return (
+        f"{labels.of(peer)} is unreachable and remains a member, so this host still tries its last address; "
+        f"if it is gone for good, run: weave rmpeer {labels.typed((peer,))}\n"
+    )
+
+
+def separation_notes(labels: PeerLabels, sides: Sides, targets: Sequence[str]) -> str:
+    """Return the lines that report a decision. `targets` are the arguments whose peers are now on another side."""
+    if not targets:
+        return NOT_SEPARATED
+    groups = "".join(f"  {labels.listed(sorted(side, key=labels.of))}\n" for side in sides)
+    return (
+        f"these groups are now separated, and will not reconnect once their connections close:\n{groups}"
+        f"to undo this, run: weave connect {shlex.join(targets)}\n"
+    )
 
 
 def _names_of(peer: PeerName, facts: FactIndex) -> tuple[str, ...]:

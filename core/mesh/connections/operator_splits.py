@@ -1,35 +1,45 @@
-"""Finds the hosts that an operator has separated from this one with `weave forget`.
+"""Decides, prints and stores which hosts `weave forget` separates, and joins them again.
 
-Hosts that have each other as configured targets, directly or transitively, form a group. There are two kinds of
-evidence for a separation:
-
-- **Targets.** A host has forgotten a running target, and the two are now in different groups. This does not depend on
-  which hosts are up, so it outlasts restarts. It ends when any host gets a target in the other group.
-- **Links.** A forgotten host, or one that has forgotten a host on this side, is unreachable. The hosts that were last
-  linked to it are then on its side. This covers hosts whose targets say nothing, as after the first host was retired.
-
-A host that has left or was removed is on neither side, so forgetting it separates nobody else.
+1. Hosts stay together unless the stored sides (`stored_sides`) part them.
+2. Only `weave forget` of a connected target parts hosts, and only if no other targets join the two. Each command
+   decides once, and replaces the previous decision: half a recipe looks like a whole one, so a later command must be
+   able to reunite hosts that an earlier one has parted.
+3. Sides join when a host gets a target on another side, or if the forgotten host retires while they are connected.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
-from typing import NamedTuple
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
 
 from core.context import Context
-from core.facts.index import FactIndex
-from core.facts.keys import home_key, read_forgotten_key, read_link_key
-from core.facts.removed_peers import removals, removed_peers
-from core.facts.types import ForgottenRecord, HomeRecord, LastAddresses, LinkRecord, PeerRecord, TargetRecord
-from core.mesh.connections.peer_locations import parse_address
-from core.mesh.connections.remembered_addresses import read_last_addresses
-from core.mesh.routing.topology import isolate, reached_through, read_graphs
-from core.ordered_set import OrderedSet
-from core.types import PeerName
+from core.facts.keys import forgotten_key, home_key
+from core.facts.types import HomeRecord, put
+from core.ipam.peer_names import PeerLabels
+from core.mesh.connections.earlier_splits import EarlierSplits
+from core.mesh.connections.forget_request import NO_ROOM, ForgetResult, separation_notes
+from core.mesh.connections.sides import (
+    Pair,
+    Peers,
+    Sides,
+    are_apart,
+    divided,
+    joined,
+    normalised,
+    separated_from,
+    union,
+)
+from core.mesh.connections.stored_sides import StoredSides
+from core.mesh.connections.target_groups import forgotten_pairs, retired_peers, target_groups, target_pairs
+from core.mesh.routing.topology import reached_through, read_graphs
+from core.types import NOBODY, PeerName, RequestId
 
-Pair = tuple[PeerName, PeerName]
-Peers = frozenset[PeerName]
+DECIDE = "mesh/forget"
+DECIDE_MS = 2_000
+"""A command waits this long for those that run on other hosts at the same moment, whose targets it would still see."""
+WAITING_MAX = 64
+"""With more waiting commands, the oldest is decided early."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,146 +47,145 @@ class Separation:
     """What `weave forget`, on any host, means for this one."""
 
     forgotten: Peers = frozenset()
-    """The peers that this host has forgotten, or that have forgotten it."""
+    """The reachable peers that this host has forgotten, or that have forgotten it."""
     separated: Peers = frozenset()
-    """The peers on the other side, by either kind of evidence."""
-    cut_off: Peers = frozenset()
-    """The members of the separated groups to which no connection leads any more."""
+    """The peers on the other sides."""
 
 
-NO_SEPARATION = Separation()
+@dataclass(frozen=True, slots=True)
+class _Command:
+    """A `weave forget` that waits for its decision."""
+
+    request: RequestId
+    pairs: tuple[Pair, ...]
+    """Its host, with each connected target that it has removed."""
+    notes: str
+    connected: Peers
+    """The hosts that were reachable when it began."""
+    due_ms: int
 
 
-class _Forgetting(NamedTuple):
-    """One `weave forget`."""
+class OperatorSplits:
+    """The separation in force, and the commands that may change it."""
 
-    writer: PeerName
-    peer: PeerName
-    separates: bool
-    """As in `ForgottenRecord`."""
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._stored = StoredSides(context)
+        self._earlier = EarlierSplits(context, self._stored)
+        self._waiting: deque[_Command] = deque()
 
+    def separation(self, neighbours: Iterable[PeerName]) -> Separation:
+        """Return whom this host must not dial, given the peers with a session. O(1) if nothing was ever forgotten."""
+        separated = separated_from(self._context.me, self._stored.get(), self._context.network.reached)
+        return Separation(self._forgotten_peers(neighbours), separated)
 
-class _Groups:
-    """The connected components that pairs of hosts form."""
-
-    def __init__(self, pairs: Iterable[Pair]) -> None:
-        self._members: dict[PeerName, list[PeerName]] = {}
-        for pair in pairs:
-            smaller, larger = sorted((self._members.setdefault(peer, [peer]) for peer in pair), key=len)
-            if smaller is not larger:
-                larger += smaller
-                self._members.update(dict.fromkeys(smaller, larger))
-
-    def of(self, peer: PeerName) -> Peers:
-        """Return the group of a host, which includes that host."""
-        return frozenset(self._members.get(peer, (peer,)))
-
-    def opposite(self, me: PeerName, commands: Iterable[_Forgetting]) -> Iterator[Peers]:
-        """Yield the other groups that have one end of a command, if the group of `me` has the other end."""
-        own_group = self.of(me)
-        for writer, peer, _ in commands:
-            if (writer in own_group) != (peer in own_group):
-                yield self.of(peer if writer in own_group else writer)
-
-
-def find_separation(context: Context, neighbours: Iterable[PeerName]) -> Separation:
-    """Return who is separated from this host. O(links + targets), and O(1) if nothing was forgotten.
-
-    `neighbours` are the peers with a session, because a held link does not prove reachability.
-    """
-    facts, me = context.facts, context.me
-    if not facts.has(ForgottenRecord):
-        return NO_SEPARATION
-    commands, retired = _commands(facts), retired_peers(context)
-    forgotten = frozenset(peer if writer == me else writer for writer, peer, _ in commands if me in (writer, peer))
-    commands = [command for command in commands if command.writer not in retired and command.peer not in retired]
-    groups = _Groups(
-        (writer, peer) for writer, peer in _targets(facts) if peer and writer not in retired and peer not in retired
-    )
-    graph = isolate(read_graphs(facts)[1], (me,))
-    reached = reached_through(graph, me, neighbours) | {me}
-    other_groups = list(groups.opposite(me, (command for command in commands if command.separates)))
-
-    own_group = groups.of(me)
-    other_sides = []
-    for writer, peer, _ in commands:
-        is_writer_on_this_side = writer in reached or (writer in own_group and peer not in own_group)
-        if peer not in reached and is_writer_on_this_side:
-            # Several hosts that forget the same server do not thereby part from each other.
-            allies = _union(groups.of(other.writer) for other in commands if other.peer == peer)
-            other_sides.append(graph.reachable(peer) - allies)
-        elif peer in reached and writer not in reached:
-            other_sides.append(graph.reachable(writer))
-    return Separation(
-        forgotten,
-        separated=_union(other_groups) | (_union(other_sides) - own_group) | (forgotten - reached),
-        cut_off=_union(group for group in other_groups if group.isdisjoint(reached)),
-    )
-
-
-def retired_peers(context: Context) -> Peers:
-    """Return the other hosts that have left, or were removed with the consent of all members.
-
-    A removal without that consent is what one of two separated groups does to a host of the other.
-    """
-    facts = context.facts
-    left = (peer for peer in facts.peers() if facts.get(peer, home_key(), HomeRecord) is None)
-    removed = (
-        peer for peer in removed_peers(context) if not any(record.missing for _, record in removals(context, peer))
-    )
-    return frozenset((*left, *removed)) - {context.me}
-
-
-def separated_neighbours(facts: FactIndex, me: PeerName) -> list[PeerName]:
-    """Return the peers of this host's links that are certainly in a separated group. O(links + targets).
-
-    The link to a neighbour is normally held for a minute after its connection closes. These will not come back.
-    """
-    if not facts.has(ForgottenRecord):
-        return []
-    commands = _commands(facts)
-    forgotten = frozenset((writer, peer) for writer, peer, _ in commands)
-    pairs: list[Pair] = []
-    for writer, peer in OrderedSet(_targets(facts)):
-        if peer is not None:
-            pairs.append((writer, peer))
+    def forgotten(self, request: RequestId, result: ForgetResult) -> None:
+        """Respond to `weave forget`, at once if it has removed no connected target."""
+        if result.peers:
+            self._decide_later(request, [(self._context.me, peer) for peer in result.peers], result.notes)
         else:
-            # A DNS name may resolve to any neighbour.
-            pairs += ((writer, other) for other in _linked(facts, writer) if (writer, other) not in forgotten)
-    separated = _union(_Groups(pairs).opposite(me, commands))
-    return [peer for peer in _linked(facts, me) if peer in separated]
+            self._context.answer(request, result.notes)
 
+    def timer(self) -> None:
+        """Decide the commands that have waited long enough."""
+        while self._waiting and self._waiting[0].due_ms <= self._context.at.mono_ms:
+            self._decide(self._waiting.popleft())
+        self._set_timer()
 
-def _commands(facts: FactIndex) -> list[_Forgetting]:
-    return [
-        _Forgetting(writer, read_forgotten_key(key), record.separates)
-        for writer, key, record in facts.all(ForgottenRecord)
-    ]
+    def convert_earlier_commands(self) -> None:
+        """Act on the `weave forget` of versions that store no sides. Call this before the journal's links change."""
+        if pairs := self._earlier.update():
+            self._decide_later(NOBODY, pairs)
 
+    def update(self, named_peers: Callable[[], list[PeerName]]) -> None:
+        """Join the sides that belong together, given the peers at this host's targets. This host must be in sync."""
+        context = self._context
+        is_leaving = context.facts.get(context.me, home_key(), HomeRecord) is None
+        if is_leaving:
+            return
+        self._stored.restore_if_lost()
+        with_retired = self._end_commands_for_retired_peers()
+        if sides := self._stored.get():
+            connected = union(side for side in sides if not side.isdisjoint(context.network.reached))
+            pairs = [*filter(connected.issuperset, with_retired), *self._pairs_to_join(sides, named_peers())]
+            after = joined(sides, pairs)
+            if after != sides:
+                self._stored.replace(after)
 
-def _targets(facts: FactIndex) -> Iterator[tuple[PeerName, PeerName | None]]:
-    """Yield each host with each peer that may be at one of its targets, or with None if no peer is known there."""
-    peers_at: dict[str, OrderedSet[PeerName]] = {}
-    for peer, _, record in facts.all(PeerRecord):
-        peers_at.setdefault(record.nickname, OrderedSet()).add(peer)
-    for key, host in OrderedSet((key, link.address.rpartition(":")[0]) for _, key, link in facts.all(LinkRecord)):
-        peers_at.setdefault(host.strip("[]"), OrderedSet()).add(read_link_key(key))
-    for _, _, addresses in facts.all(LastAddresses):
-        for peer, last in read_last_addresses(addresses).items():
-            peers_at.setdefault(last.target.host, OrderedSet((peer,)))
-    for writer, _, target in facts.all(TargetRecord):
-        address = parse_address(target.name)
-        if facts.incarnation(PeerName(target.found_peer)) is not None:
-            yield writer, PeerName(target.found_peer)
-        elif address is not None and address.host in peers_at:
-            yield from ((writer, peer) for peer in peers_at[address.host])
-        else:
-            yield writer, None
+    def _forgotten_peers(self, neighbours: Iterable[PeerName]) -> Peers:
+        """A former target may be this host's only link, so holding that link is no reason not to dial it."""
+        context, me = self._context, self._context.me
+        commands = {pair: record for pair, record in forgotten_pairs(context.facts).items() if me in pair}
+        if not commands:
+            return frozenset()
+        _, links = read_graphs(context.facts)
+        relayed, reached = reached_through(links, me, neighbours), context.network.reached
+        ends = ((relayed if record.separates else reached).intersection(pair) for pair, record in commands.items())
+        return union(ends) - {me}
 
+    # Parting.
 
-def _linked(facts: FactIndex, peer: PeerName) -> list[PeerName]:
-    return [read_link_key(key) for key, _ in facts.of(peer, LinkRecord)]
+    def _decide_later(self, request: RequestId, pairs: Iterable[Pair], notes: str = "") -> None:
+        context = self._context
+        if len(self._waiting) >= WAITING_MAX:
+            self._decide(self._waiting.popleft())
+        connected = context.network.reached | {context.me}
+        self._waiting.append(_Command(request, tuple(pairs), notes, connected, context.at.mono_ms + DECIDE_MS))
+        self._set_timer()
 
+    def _set_timer(self) -> None:
+        if self._waiting:
+            self._context.timer(DECIDE, self._waiting[0].due_ms - self._context.at.mono_ms)
 
-def _union(sets: Iterable[Peers]) -> Peers:
-    return frozenset[PeerName]().union(*sets)
+    def _decide(self, command: _Command) -> None:
+        """Store the sides that a command causes, and print them."""
+        context = self._context
+        sides = self._sides_after(command)
+        if sides != self._stored.get() and not self._stored.replace(sides):
+            context.answer(command.request, command.notes + NO_ROOM)
+            return
+        records = forgotten_pairs(context.facts)
+        parting = [records[pair].target for pair in command.pairs if pair in records and are_apart(pair, sides)]
+        context.answer(command.request, command.notes + separation_notes(PeerLabels(context), sides, parting))
+
+    def _sides_after(self, command: _Command) -> Sides:
+        """Divide the connected hosts again if the command parts any. Sides that are already out of reach remain."""
+        context, before = self._context, self._stored.get()
+        distant = tuple(side for side in before if side.isdisjoint(command.connected))
+        hosts = frozenset(context.facts.peers()) - union(distant) - retired_peers(context)
+        groups = target_groups(context)
+        cuts = [
+            (writer, peer)
+            for (writer, peer), record in forgotten_pairs(context.facts).items()
+            if record.separates and writer in hosts and peer in hosts and peer not in groups.of(writer)
+        ]
+        if not any(pair in cuts for pair in command.pairs):
+            return before
+        return normalised((*distant, *divided(hosts, groups, cuts)))
+
+    # Joining.
+
+    def _end_commands_for_retired_peers(self) -> list[Pair]:
+        """Return this host with each forgotten peer that has since retired: the command has only prepared that."""
+        context = self._context
+        commands = forgotten_pairs(context.facts)
+        own = [pair for pair, record in commands.items() if pair[0] == context.me and record.separates]
+        retired = retired_peers(context) if own else frozenset()
+        ended = [pair for pair in own if pair[1] in retired]
+        for pair in ended:
+            context.write(put(forgotten_key(pair[1]), replace(commands[pair], separates=False)))
+        return ended
+
+    def _pairs_to_join(self, sides: Sides, targets: Iterable[PeerName]) -> list[Pair]:
+        """Return the pairs of hosts that belong on one side."""
+        context, me, reached = self._context, self._context.me, self._context.network.reached
+        retired = retired_peers(context)
+        pairs = [(me, peer) for peer in targets if peer not in retired and not context.is_purged(peer)]
+        if self._stored.is_ours:
+            # Hosts up to 0.12.0 cannot join sides. Only the writer acts for them, because another host may receive
+            # the sides before it learns that a target was removed.
+            pairs += filter((reached - retired).issuperset, target_pairs(context.facts))
+        reached_sides = [side for side in sides if not side.isdisjoint(reached)]
+        if me not in union(sides) and len(reached_sides) == 1:
+            pairs += ((min(reached_sides[0]), peer) for peer in sorted(reached | {me}))
+        return pairs

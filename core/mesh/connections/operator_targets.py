@@ -1,27 +1,30 @@
 """Keeps what the operator has said about whom to dial: the targets, and the peers named in `weave forget`.
 
-Both are facts, so that the hosts on the other side of a separation obey it too (`operator_splits`). A target always
-overrules an earlier `weave forget` of its peer, also one that returns from a previous incarnation.
+Both are facts, from which `weave forget` on any host computes the groups (`operator_splits`). A target always overrules
+an earlier `weave forget` of its peer, also one that returns from a previous incarnation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 
 from core.config import TARGETS_MAX
 from core.context import Context
 from core.facts.keys import forgotten_key, link_key, read_forgotten_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, TargetRecord, gone, put
+from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.configured_targets import changes_to_name
-from core.mesh.connections.forget_request import unmatched_notes
-from core.mesh.connections.operator_splits import retired_peers
+from core.mesh.connections.forget_request import ForgetResult, unmatched_notes, unreachable_note
 from core.mesh.connections.peer_locations import parse_address
 from core.mesh.connections.sessions import Sessions
+from core.mesh.connections.sides import Peers
+from core.mesh.connections.target_groups import retired_peers
+from core.mesh.transports.allowed_transports import is_ipv4
+from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
-from core.types import HostPort, PeerName
+from core.types import HostPort, PeerName, address_text
 
 
 class OperatorTargets:
@@ -54,29 +57,35 @@ class OperatorTargets:
         self.version += 1
         self._save(self._saved_peers())
 
-    def forget(self, targets: Iterable[str], known: Mapping[HostPort, PeerName]) -> str:
-        """Remove named targets, and record that their peers are forgotten. `known` has the peers at other addresses.
+    def remove(self, targets: Collection[str]) -> None:
+        """Remove named targets. That separates nobody."""
+        self.named = {target: peer for target, peer in self.named.items() if target not in targets}
+        self.version += 1
+        self._save(self._saved_peers())
+        if not has_recovered(self._context):
+            self.forgotten_early = OrderedSet(islice((*targets, *self.forgotten_early), TARGETS_MAX))
 
-        Return a note for each target that has no effect.
+    def forget(self, targets: Iterable[str], known: Mapping[HostPort, PeerName], searched: Peers) -> ForgetResult:
+        """Remove named targets, and record the peers that are connected there.
+
+        `known` has the peers at other addresses. `searched` are the members that are dialled even without a target.
         """
         context, were_named = self._context, self.named
         peers = self._peers_at(targets, known)
         notes = unmatched_notes(peers, self._peers_at(were_named, known), context.facts)
-        self.named = {target: peer for target, peer in were_named.items() if target not in peers}
-        self.version += 1
-        self._save(self._saved_peers())
-        if not has_recovered(context):
-            self.forgotten_early = OrderedSet(islice((*peers, *self.forgotten_early), TARGETS_MAX))
-        still_named = frozenset(self._peers_at(self.named, known).values())
+        self.remove(peers)
+        unaffected = retired_peers(context).union(filter(None, self._peers_at(self.named, known).values()))
+        parting: OrderedSet[PeerName] = OrderedSet()
         for target, peer in peers.items():
-            if peer is None or peer in still_named:
+            if peer is None or peer in unaffected:
                 continue
-            before = context.facts.get(context.me, forgotten_key(peer), ForgottenRecord)
-            separates = (target in were_named and self._is_up(peer)) or (before is not None and before.separates)
-            change = put(forgotten_key(peer), ForgottenRecord(target, separates))
-            if not context.excess((change,)):
-                context.write(change)
-        return notes
+            if not self._is_up(peer):
+                notes += unreachable_note(PeerLabels(context), peer) if peer in searched else ""
+            elif self._may_be_at(peer, target):
+                record = self._record(peer, target, was_named=target in were_named)
+                if record.separates:
+                    parting.add(peer)
+        return ForgetResult(tuple(parting), notes)
 
     def follow(self, targets: Iterable[str]) -> None:
         """Replace the listed targets."""
@@ -107,23 +116,44 @@ class OperatorTargets:
             if address is not None and (peer := by_address.get((address.host, address.port))) is not None:
                 self.found(target, peer)
 
+    def named_peers(self) -> list[PeerName]:
+        """Return the peers that are known to be at the named targets."""
+        return list(filter(None, self._peers_at(self.named, {}).values()))
+
     def update_forgotten(self) -> None:
-        """Publish who is at the targets, which shows the groups, and revise this host's own `weave forget`."""
+        """Publish who is at the targets, which shows the groups, and delete each `weave forget` of such a peer."""
         context = self._context
         if not self.version or not context.facts.has(ForgottenRecord):
             return
         peers = self._peers_at(self.named, {})
         if context.room:
             self._save(peers)
-        records = context.facts.of(context.me, ForgottenRecord)
-        retired = retired_peers(context) if records else frozenset()
-        for key, record in records:
-            peer = read_forgotten_key(key)
-            if record.target in peers or peer in peers.values():
+        for key, record in context.facts.of(context.me, ForgottenRecord):
+            if record.target in peers or read_forgotten_key(key) in peers.values():
                 context.write(gone(key, ForgottenRecord))
-            elif record.separates and peer in retired:
-                # A host that is launched there again may join any group.
-                context.write(put(key, replace(record, separates=False)))
+
+    def _record(self, peer: PeerName, target: str, *, was_named: bool) -> ForgottenRecord:
+        """Publish that a connected peer is forgotten. A repeated command may separate what the first could not."""
+        context = self._context
+        before = context.facts.get(context.me, forgotten_key(peer), ForgottenRecord)
+        record = ForgottenRecord(target, was_named or (before is not None and before.separates), stores_sides=True)
+        change = put(forgotten_key(peer), record)
+        if not context.excess((change,)):
+            context.write(change)
+        return record
+
+    def _may_be_at(self, peer: PeerName, target: str) -> bool:
+        """Return whether a target is a DNS name, or an address that a reachable peer has or is seen at."""
+        context, facts = self._context, self._context.facts
+        address = parse_address(target, context.config.port)
+        if address is None or not (is_ipv4(address.host) or ":" in address.host):
+            return True
+        links = (facts.get(writer, link_key(peer), LinkRecord) for writer in sorted(context.network.reached))
+        hosts = [link.address.rpartition(":")[0].strip("[]") for link in links if link is not None]
+        hosts += map(address_text, addresses_of(facts, peer))
+        if (session := self._sessions.session(peer)) is not None:
+            hosts.append(session.remote.host)
+        return address.host in hosts
 
     def _is_up(self, peer: PeerName) -> bool:
         """Return whether frames reach a peer, and not only over a link that is held for its stopped agent."""

@@ -1,7 +1,7 @@
 """Remembers where this host has reached other members, so that it finds them again without a third host.
 
 `dial_rules` uses these addresses. They are facts of this host, so they outlast a reboot. A member's addresses are
-deleted when it leaves, is removed or revoked, or its group has been separated. There are two kinds:
+deleted when it leaves, or is removed or revoked. There are two kinds:
 
 - The address of an ordinary link. The link's own fact has it, so it is copied (`LastAddresses`) only when the link ends
   or moves. A network whose links are stable therefore stores and gossips nothing more.
@@ -57,15 +57,18 @@ class RememberedAddresses:
         self._linked: dict[PeerName, LinkAddress] = {}
         """The addresses of the ordinary links at the last update."""
 
-    def update(self, cut_off: frozenset[PeerName] = frozenset()) -> Remembered:
-        """Remember the addresses of links, and delete those of former members and of `cut_off`. O(links)."""
+    def update(self, separated: frozenset[PeerName] = frozenset()) -> Remembered:
+        """Remember the addresses of links, and delete those of former members. O(links).
+
+        The addresses of `separated` members are needed only after `weave connect`, so they are the first to give way.
+        """
         context, departed = self._context, DepartedPeers(self._context)
 
         def is_member(peer: PeerName) -> bool:
             is_known = context.facts.get(peer, peer_key(), PeerRecord) is not None
-            return is_known and peer not in context.excluded and peer not in cut_off and not departed.departure(peer)
+            return is_known and peer not in context.excluded and not departed.departure(peer)
 
-        self._update_last_addresses(is_member)
+        self._update_last_addresses(is_member, separated)
         if context.config.dials_shared_subnets:
             self._update_subnet_peers(is_member)
         earlier = read_last_addresses(context.publisher.get(last_addresses_key(), LastAddresses))
@@ -80,7 +83,7 @@ class RememberedAddresses:
             if str(target) == record.address
         }
 
-    def _update_last_addresses(self, is_member: Callable[[PeerName], bool]) -> None:
+    def _update_last_addresses(self, is_member: Callable[[PeerName], bool], separated: frozenset[PeerName]) -> None:
         context = self._context
         stored, before = read_last_addresses(context.publisher.get(last_addresses_key(), LastAddresses)), self._linked
         self._linked = {
@@ -97,6 +100,7 @@ class RememberedAddresses:
         members = [peer for peer in newest_first if is_member(peer)]
         # One end of every link has dialled, so those addresses alone would connect the permanent hosts.
         members.sort(key=lambda peer: (is_ephemeral(context.facts, peer), not newest_first[peer].was_dialled))
+        members.sort(key=separated.__contains__)
         record = _last_addresses_of({peer: newest_first[peer] for peer in members[:PEERS_MAX]})
         if members:
             context.publisher.publish(last_addresses_key(), record)

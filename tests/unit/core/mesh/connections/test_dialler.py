@@ -8,8 +8,8 @@ import pytest
 
 from core.effects import Dial
 from core.events import CommandReceived, Connect, DialFailed, DialProgressed, DialStage, Forget, LinkUp
-from core.facts.keys import forgotten_key, home_key, link_key, peer_key
-from core.facts.types import ForgottenRecord, HomeRecord, LinkRecord, PeerRecord, put
+from core.facts.keys import home_key, link_key, peer_key
+from core.facts.types import HomeRecord, LinkRecord, PeerRecord, put
 from core.mesh.connections.dial_attempts import RECONNECT_PEERS_MAX, RECONNECT_WAIT_MS, WAIT_MAX_MS
 from core.mesh.connections.dialler import (
     DIAL_INTERVAL_MS,
@@ -21,6 +21,7 @@ from core.mesh.connections.dialler import (
     STALE_MS,
     WAIT_MIN_MS,
 )
+from core.mesh.connections.operator_splits import DECIDE, DECIDE_MS
 from core.protocol.messages import Deltas, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
@@ -256,7 +257,7 @@ INDIRECT = PeerName("02:00:00:00:00:0b")
 """A peer on the same side of the network as `HIGH`."""
 
 
-def host_between_two_networks(*, forgets_us: bool = False, **changes: object) -> Playbook:
+def host_between_two_networks(**changes: object) -> Playbook:
     """Return a host that has dialled `HIGH` in another network, and knows the other peers there."""
     host = Playbook(config(targets=(PEER_ADDRESS,), **changes))
     host.start()
@@ -268,10 +269,10 @@ def host_between_two_networks(*, forgets_us: bool = False, **changes: object) ->
             put(home_key(), HomeRecord("", "")),
             put(link_key(ME), LinkRecord("10.0.0.5:40000", False, True, "")),
             put(link_key(INDIRECT), LinkRecord("10.0.0.11:6783", True, True, "")),
-            *([put(forgotten_key(ME), ForgottenRecord("me"))] if forgets_us else []),
         ],
         INDIRECT: [
             put(peer_key(), PeerRecord("nb", "", 6783, 0)),
+            put(home_key(), HomeRecord("", "")),
             put(link_key(HIGH), LinkRecord(f"{PEER_ADDRESS}:6783", False, True, "")),
         ],
     }
@@ -294,6 +295,12 @@ def dialled_in_an_hour(host: Playbook) -> set[str]:
     return dialled
 
 
+def test_planning_the_first_dials_does_not_make_a_host_count_as_in_sync() -> None:
+    host = Playbook(config(targets=(PEER_ADDRESS,)))
+    host.start()
+    assert not host.replica.mesh.in_sync
+
+
 def test_all_peers_behind_a_lost_connection_are_dialled() -> None:
     host = host_between_two_networks()
     host.link_down(1)
@@ -304,15 +311,11 @@ def test_peers_behind_a_forgotten_target_are_not_dialled_after_a_disconnect() ->
     for changes in ({}, {"discovery": False}):
         host = host_between_two_networks(**changes)
         host.happens(CommandReceived(RequestId(1), Forget((PEER_ADDRESS,))))
+        host.advance(DECIDE_MS)
+        host.fire_timer(DECIDE)
         assert HIGH in host.replica.mesh.sessions.links, "established connections are kept"
         host.link_down(1)
         assert dialled_in_an_hour(host) == set()
-
-
-def test_only_configured_targets_are_dialled_in_a_network_that_forgot_this_host() -> None:
-    host = host_between_two_networks(forgets_us=True)
-    host.link_down(1)
-    assert dialled_in_an_hour(host) == {PEER_ADDRESS}
 
 
 def test_connect_after_forget_restores_dialling_and_discovery() -> None:
