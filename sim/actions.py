@@ -81,7 +81,17 @@ from sim.faults.machines import (
     Upgrade,
 )
 from sim.faults.network_services import ServeOnNetwork, SetNetworkExposure
-from sim.faults.operators import ConnectTo, Expose, ForgetTarget, Hide, Relaunch, ResetHost, SetNetworkRange
+from sim.faults.operators import (
+    ConnectTo,
+    Expose,
+    ForgetAddress,
+    ForgetTarget,
+    Hide,
+    Relaunch,
+    ReplaceTargets,
+    ResetHost,
+    SetNetworkRange,
+)
 from sim.faults.outages import Repair
 from sim.faults.passwords import SetPassword
 from sim.faults.policies import ApplyPolicy, ApplyPolicyYaml, LabelContainer, RemoveNamedPolicy, RemovePolicy
@@ -132,6 +142,7 @@ __all__ = [
     "Expose",
     "FailKernelOperations",
     "FillDisk",
+    "ForgetAddress",
     "ForgetTarget",
     "FreeDiskSpace",
     "Heal",
@@ -173,6 +184,7 @@ __all__ = [
     "Repair",
     "ReplaceHost",
     "ReplaceMachine",
+    "ReplaceTargets",
     "Reset",
     "ResetHost",
     "RestartDnsServer",

@@ -123,7 +123,10 @@ BASES_WITHOUT_OUTAGE = ("lock", "ageing")
 STATE_LOSS_PROBABILITY = 0.2
 ISOLATING_FEATURES = ("partitions", "restarts", "ranges", "outage", "conflicts", *STABLE_FEATURES)
 """Some runs on the base `all` wipe disks instead of having these, because a host without state must reach its peers."""
-PROFILES = (*PROFILE_SHAPES, "networks", SWARM)
+OPERATORS = "operators"
+"""This profile plays the histories of `sim.faults.histories`. It has no kernels and no users, so its runs are cheap."""
+OPERATORS_HOSTS, OPERATORS_MS, OPERATORS_CHECK_MS = (3, 3, 4, 4, 5), 450_000, 10_000
+PROFILES = (*PROFILE_SHAPES, "networks", SWARM, OPERATORS)
 
 MISSING_PATHS_PROBABILITY = 0.3
 """Probability that some randomly chosen pairs of hosts have no path."""
@@ -183,6 +186,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
     """Return the scenario of a seed, without steps. Generators add those during the run."""
     if profile == SWARM:
         return swarm(seed)
+    if profile == OPERATORS:
+        return operators(seed)
     if profile == "networks":
         scenario = draw(seed, base_profile(seed, profile))
         scenario = replace(scenario, hosts=tuple(replace(host, plugin=True) for host in scenario.hosts))
@@ -370,6 +375,30 @@ def home(seed: int | str, count: int) -> Scenario:
         until_ms=entropy.choice(shape.faults_ms),
         core=tuple(map(HostIndex, range(1, count + 1))) if entropy.random() < shape.core else (),
         password=True,
+    )
+
+
+def operators(seed: int | str) -> Scenario:
+    """Return a scenario with public hosts, rented servers and homes, each of which has joined one or two others."""
+    entropy = random.Random(f"{seed}/operators")
+    public, rented = HostSpec(""), HostSpec("", lan="provider", has_public_address=True)
+    at_home = HostSpec("", behind_nat=True, lan=HOME)
+    hosts = [replace(entropy.choice((public, rented)), nickname="h0")]
+    for index in range(1, entropy.choice(OPERATORS_HOSTS)):
+        dialable = [HostIndex(other) for other, spec in enumerate(hosts) if not spec.behind_nat]
+        targets = entropy.sample(dialable, min(len(dialable), entropy.choice((1, 1, 1, 2))))
+        hosts.append(replace(entropy.choice((public, rented, at_home)), nickname=f"h{index}", targets=tuple(targets)))
+    return Scenario(
+        seed=str(seed),
+        hosts=tuple(hosts),
+        universe=LARGE_RANGES[0],
+        ring="seed",
+        until_ms=OPERATORS_MS,
+        allow=("amnesia",),
+        kernels=False,
+        password=entropy.choice((False, True, True)),
+        resume=True,
+        check_every_ms=OPERATORS_CHECK_MS,
     )
 
 

@@ -34,6 +34,7 @@ PARSERS: dict[tuple[type[Action], str], Callable[[str], object]] = {
     (actions.AllocateInSubnet, "subnet"): cidr_of,
     (actions.ClaimAddress, "address"): address_of,
     (actions.ConnectForeignMachine, "address"): address_of,
+    (actions.ForgetAddress, "address"): address_of,
 }
 """The fields that hold an address."""
 ALLOWANCES_NEEDED = {actions.Reinstall: "two-rings", actions.IgnoreFsync: "lying-fsync"}
@@ -41,7 +42,7 @@ PLAIN_REQUESTS = (
     *(actions.Attach, actions.Detach, actions.ExitContainer, actions.LabelContainer),
     *(actions.AllocateAddresses, actions.AllocateInSubnet, actions.ClaimAddress, actions.ReleaseAddresses),
     *(actions.ApplyPolicy, actions.RemovePolicy, actions.ApplyPolicyYaml, actions.RemoveNamedPolicy),
-    *(actions.ConnectTo, actions.ForgetTarget, actions.RemovePeers),
+    *(actions.ConnectTo, actions.ReplaceTargets, actions.ForgetTarget, actions.ForgetAddress, actions.RemovePeers),
 )
 """The requests that create no holder of addresses and no DNS name, except for the containers that they name."""
 

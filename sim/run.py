@@ -30,11 +30,12 @@ from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks
 from sim.expected.state import Violation
 from sim.faults.generator import Schedule
+from sim.faults.histories import schedule_history
 from sim.faults.injection import FaultInjector, end_faults, has_faults
 from sim.faults.links import Heal
 from sim.faults.workload import Workload
+from sim.generate import OPERATORS, draw
 from sim.generate import PROFILES as PROFILES
-from sim.generate import draw
 from sim.mistakes import check_intent, missing_targets
 from sim.recovery import RecoveryTimer
 from sim.scenario import Expectation, Scenario, Step
@@ -206,6 +207,8 @@ class Run:
                 self.world.network.put_behind_nat(index)
             if spec.lan:
                 self.world.network.lans.join(index, spec.lan, spec.also_at)
+            if spec.lan and spec.has_public_address:
+                self.world.network.lans.servers.add(index)
             install(self.world.hosts[index], spec.release)
         self.simulation = Simulation(self.world, scenario)
         self.checks = Checks(self.simulation)
@@ -216,10 +219,9 @@ class Run:
         self._source: Source = Script(scenario.steps)
         if profile:
             self._source = schedule = Schedule()
-            Workload(self.simulation, schedule, scenario.seed, profile)
-            FaultInjector(self.simulation, schedule, scenario.seed, profile)
+            _add_generators(self.simulation, schedule, profile)
         self._snapshot_ms = SNAPSHOT_MS
-        self.snapshot_every_ms = SNAPSHOT_MS
+        self.snapshot_every_ms = scenario.check_every_ms
         """The interval between checks of whole stores. Runs of many days use a longer one."""
         self.quiet_snapshot_every_ms = QUIET_MS
         """The same once there has been no step for `QUIET_MS`."""
@@ -375,3 +377,12 @@ class Run:
         for host in self.world.hosts:
             for pending in self.simulation.expected.pending[host.index].values():
                 yield f"on {host.name}: {waiting_text(self.simulation, host, pending)}"
+
+
+def _add_generators(simulation: Simulation, schedule: Schedule, profile: str) -> None:
+    seed = simulation.scenario.seed
+    if profile == OPERATORS:
+        schedule_history(simulation, schedule, seed)
+    else:
+        Workload(simulation, schedule, seed, profile)
+        FaultInjector(simulation, schedule, seed, profile)

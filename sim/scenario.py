@@ -15,7 +15,7 @@ from core.kernel.desired_interfaces import dns_server_addresses
 from core.protocol.credentials import Credentials
 from core.types import PORT_MAX, SHORT_ID_MAX
 from sim.action import Action, HostIndex
-from sim.world.names import address_of, key_of, peer_name
+from sim.world.names import address_of, key_of, nat_address_of, peer_name
 
 ALLOWANCES = ("amnesia", "false-death", "lying-fsync", "two-rings")
 """Faults outside the fault model, which a scenario must allow explicitly.
@@ -129,6 +129,8 @@ class HostSpec:
     """Whether its CPU has AES instructions."""
     plugin: bool = False
     """Whether it was launched with `--plugin`, so that it may lease its first slot before a container needs it."""
+    has_public_address: bool = False
+    """Whether a host on a LAN also has a public address, like a rented server. Other sites reach only that one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,6 +198,10 @@ class Scenario:
     """Whether all hosts outside `core` must have been purged at the end."""
     host_keys: bool = False
     """Whether hosts have keys, so that the network can be locked. This requires `password`."""
+    resume: bool = False
+    """Whether a restarted agent keeps the targets that `connect` and `forget` have left, instead of its launch's."""
+    check_every_ms: int = 1_000
+    """The interval between checks until faults end."""
     may_skip: bool = field(default=False, compare=False, repr=False)
     """Whether steps that can never apply are skipped, as in files and while shrinking, instead of being mistakes."""
 
@@ -205,7 +211,8 @@ class Scenario:
             Config(
                 peer=peer_name(index),
                 nickname=host.nickname,
-                targets=() if self.cluster and not host.cluster else tuple(map(address_of, host.targets)),
+                targets=() if self.cluster and not host.cluster else self._addresses_of_targets(host),
+                resume=self.resume,
                 universe=self.shared_by(host.universe),
                 seed=self.seed_of(host.ring, host.among),
                 datapath=self.kernels,
@@ -231,6 +238,11 @@ class Scenario:
             for index, host in enumerate(self.hosts)
         )
         return tuple(replace(cfg, full_mesh_max=3, circles=1) for cfg in configs) if self.sparse else configs
+
+    def _addresses_of_targets(self, host: HostSpec) -> tuple[str, ...]:
+        servers = [index for index in host.targets if self.hosts[index].has_public_address]
+        distant = [index for index in servers if self.hosts[index].lan != host.lan]
+        return tuple(nat_address_of(index) if index in distant else address_of(index) for index in host.targets)
 
     def shared_by(self, universe: str) -> Universe | None:
         """Return the allocation range for a host's `universe` setting, which is empty for the scenario's default."""

@@ -103,6 +103,8 @@ def check(scenario: Scenario) -> None:
         raise ScenarioError(f"field 'until_ms': expected a non-negative integer, found {scenario.until_ms}")
     if scenario.purge_ms < PURGE_MIN_MS:
         raise ScenarioError(f"field 'purge_ms': expected at least {PURGE_MIN_MS}, found {scenario.purge_ms}")
+    if scenario.check_every_ms <= 0:
+        raise ScenarioError(f"field 'check_every_ms': expected a positive integer, found {scenario.check_every_ms}")
     last_ms = 0
     for index, step in enumerate(scenario.steps):
         if step.at_ms < last_ms:

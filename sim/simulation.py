@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from itertools import permutations
 from typing import Any
 
 from core.effects import Answer, Ok
@@ -20,10 +19,11 @@ from core.replica import Replica
 from core.types import RequestId
 from crdt.fact import Origin
 from sim.action import Action, action_name
-from sim.expected.groups import group_of
 from sim.expected.known_addresses import KnownAddresses
 from sim.expected.lock import ExpectedLock
+from sim.expected.separations import ExpectedSeparations
 from sim.expected.state import ExpectedState, Pending, User
+from sim.expected.targets import ExpectedTargets
 from sim.scenario import Scenario
 from sim.world.api_server import ApiServer
 from sim.world.docker import DockerDaemons, PluginContainer
@@ -44,6 +44,8 @@ class Simulation:
         self.expected = ExpectedState.of(len(world.hosts))
         self.lock = ExpectedLock()
         self.known_addresses = KnownAddresses(world.network)
+        self.targets = ExpectedTargets()
+        self.separations = ExpectedSeparations()
         self.leftovers: OrderedSet[tuple[int, str]] = OrderedSet()
         """Containers that a much earlier agent left behind and that no host has a record of, by host."""
         self.moving: OrderedSet[str] = OrderedSet()
@@ -63,8 +65,6 @@ class Simulation:
         """The hosts and targets of each `weave forget` that no `weave connect` has undone."""
         self.ever_forgotten: OrderedSet[tuple[int, int]] = OrderedSet()
         """The same, also if it was undone, which not all hosts may know."""
-        self.dividing: OrderedSet[tuple[int, int]] = OrderedSet()
-        """Those of them that may separate further hosts, because the target had not been retired."""
         self.retired: OrderedSet[int] = OrderedSet()
         """Hosts that were switched off for good. `scenario.members` no longer has them."""
         self.reinstalled: OrderedSet[int] = OrderedSet()
@@ -182,44 +182,50 @@ class Simulation:
             and not network.is_permanently_blocked(other.index, host.index)
         )
 
+    def address_for(self, host: Host, other: Host) -> str:
+        """Return the address that an operator gives a host for another: the public one of a server at another site."""
+        network = self.world.network
+        is_public = other.index in network.lans.servers and not network.lans.are_shared(host.index, other.index)
+        return network.addresses.public(other.index) if is_public else network.addresses.own(other.index)
+
     def can_find(self, host: Host, other: Host) -> bool:
-        """Return whether a host can dial another without a third: it was given the address, or must remember it."""
-        return self.can_dial(host, other) and (self.has_target(host, other) or self._remembers(host, other))
+        """Return whether a host dials another even if a third relays for them, and also after a restart."""
+        if self.has_target(host, other):
+            return True
+        pairs = ((host.index, other.index), (other.index, host.index))
+        is_excused = any(pair in self.ever_forgotten for pair in pairs) or self.separations.may_be_apart(host, other)
+        return not is_excused and self._remembers(host, other)
+
+    def knows_address(self, host: Host, other: Host) -> bool:
+        """Return whether a host has a working address of another that it may dial."""
+        return self.dials_target(host, other) or self._remembers(host, other)
 
     def has_target(self, host: Host, other: Host) -> bool:
-        """Return whether the operator or Kubernetes has given a host the present address of another."""
-        specs = self.scenario.hosts
-        is_listed = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
-        address = self.world.network.addresses.own(other.index)
-        return (is_listed and self._are_all_nodes_listed()) or address in host.config.targets
+        """Return whether a host has a working target for another that outlasts a restart."""
+        targets = [it for it in self.targets.of(host) if host.config.resume or it in host.config.targets]
+        return self._is_listed(host, other) or any(self._leads_to(host, target, other) for target in targets)
+
+    def dials_target(self, host: Host, other: Host) -> bool:
+        """Return whether the operator or Kubernetes has given a running agent a working address of another host."""
+        targets = self.targets.of(host)
+        return self._is_listed(host, other) or any(self._leads_to(host, target, other) for target in targets)
 
     def _remembers(self, host: Host, other: Host) -> bool:
-        """Return whether a host has met another at its present address, and has had no reason to forget that."""
+        """Return whether a host has met another at an address that works, and has had no reason to forget that."""
         may_be_removed = other.config.peer in self.called_dead or other.config.ephemeral_ms > 0
-        if may_be_removed or "delete-node" in self.done or self.may_be_separated(host, other):
+        if may_be_removed or "delete-node" in self.done:
             return False
         is_on_lan = self.world.network.lans.are_shared(host.index, other.index) and host.config.has_password
         is_link = is_on_lan or not self.scenario.sparse
-        return is_link and host.config.discovery and self.known_addresses.is_current(host, other)
+        return is_link and host.config.discovery and self._leads_to(host, self.known_addresses.get(host, other), other)
 
-    def may_be_separated(self, one: Host, other: Host) -> bool:
-        """Return whether a `weave forget` concerns two hosts: it names them, or no other launch targets join them."""
-        if (one.index, other.index) in self.ever_forgotten or (other.index, one.index) in self.ever_forgotten:
-            return True
-        if not self.dividing:
-            return False
-        members = [host for host in self.world.hosts if not self._may_have_left(host)]
-        targets = [
-            (host.index, target.index)
-            for host, target in permutations(members, 2)
-            if self.world.network.addresses.own(target.index) in host.config.targets and self.can_dial(host, target)
-            if (host.index, target.index) not in self.ever_forgotten
-        ]
-        return other.index not in group_of(one.index, targets)
+    def _leads_to(self, host: Host, address: str, other: Host) -> bool:
+        return self.world.network.lans.dialled(host.index, address) == other.index and self.can_dial(host, other)
 
-    def _may_have_left(self, host: Host) -> bool:
-        is_removed = host.config.peer in self.called_dead or host.config.ephemeral_ms > 0
-        return is_removed or host.index in self.retired or not self.has_memory(host)
+    def _is_listed(self, host: Host, other: Host) -> bool:
+        specs = self.scenario.hosts
+        is_in_cluster = host.config.is_node and specs[host.index].cluster == specs[other.index].cluster
+        return is_in_cluster and self._are_all_nodes_listed() and self.can_dial(host, other)
 
     def _are_all_nodes_listed(self) -> bool:
         server = self.api_server

@@ -4,7 +4,7 @@ The `RULES` say which packets are forbidden, and which hosts must drop them. Onc
 a single delivery is a violation, whatever happens to paths, disks and agents. Each second, a few packets are sent in
 turn. A host is exempt:
 
-- While its kernel fails or has been damaged, because it cannot keep its maps. I17 limits that time.
+- While its kernel fails or has been damaged, because it cannot keep its maps. I42 and I8 limit that time.
 - For a peer whose address and labels have not reached it, or whose address it knows twice. I41 limits the first case.
 """
 

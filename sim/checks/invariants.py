@@ -32,7 +32,7 @@ I22 Departed hosts are purged, so the state stays bounded. No claim, service or 
 I23 A locked network gives no facts and no route to a host that it has not admitted, or has revoked. An invitation works
     only while it is valid. No lock or revocation is ever forgotten.
 I24 A running container keeps its interface, its addresses and its names.
-I25 After faults end, hosts that have met on a LAN reconnect without a third host.
+I25 Hosts that have met on a LAN reconnect without a third host. This is a case of I36, and is reported as that.
 I26 On Docker networks that span hosts by name, no address is allocated twice under the conditions of I2, a network
     keeps its subnet, and every host reports the conflicts between networks that were created apart.
 I27 Also during faults, a working host restarts its containers, and starts new ones while it has a free address.
@@ -45,24 +45,25 @@ I31 Also during faults, a request for an address is answered if a reachable host
 I32 A service on a named network keeps its address when it restarts on its host.
 I33 After faults end, every host calls a placed Compose project healthy exactly if it is.
 I34 After faults end, every host publishes the facts that describe it.
-I35 A host whose disk is restored or wiped loses no fact that a restart keeps, apart from the documented exceptions.
-I36 Groups that were separated with `weave forget` stay apart through restarts and restores, until `weave connect`.
-I37 Forgetting a retired host separates no others.
+I35 A restored host loses no fact that a restart keeps. It is reported as I34, or as the invariant that needs the fact.
+I36 Hosts that can connect are one network, also after restarts, unless a command has said that it separates them. Once
+    disconnected, those stay apart until `weave connect` or `weave launch` joins them.
+I37 Forgetting a retired host separates no others. This is a case of I36, and is reported as that.
 I38 Also during faults, what a policy or a network forbids never arrives, once the enforcing host has learned of it.
 I39 Also during faults, a service forwards to its reachable, healthy endpoints, and only the hosts that it names listen.
 I40 A host without any path leaves the DNS records and services of the others within 25 s, or 60 s if a disk fails.
 I41 On a healthy network, a saved fact reaches all connected hosts within 5 s.
 I42 A working agent repairs within 3 s what its kernel reports as deleted or changed.
 I43 After faults end, each link uses the best transport that the hosts and the path between them allow.
-I44 An acknowledged `weave detach` or `weave hide` has removed the addresses, and the interface with the last of them.
+I44 An acknowledged command has taken effect on its host. For example, `weave detach` has reached the kernel.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
-`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I25 in `lans`, I26 in
-`networks`, I27 in `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in
-`address_requests`, I32 in `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I35 in `restored_facts`,
-I36 and I37 in `separation`, I38 in `forbidden_traffic`, I39 in `service_availability`, I40 in `lost_hosts`, I41 and I42
-in `notifications`, I43 in `transports`, I44 in `detachments`, and the others here, in `rings` and in `replicas`.
+`reinstalls`, I21 in `readiness`, I22 in `purge`, I23 in `lock`, I24 in `running_containers`, I26 in `networks`, I27 in
+`availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in `address_requests`, I32 in
+`kept_addresses`, I33 in `projects`, I34 in `host_facts`, I36 in `separation`, I38 in `forbidden_traffic`, I39 in
+`service_availability`, I40 in `lost_hosts`, I41 and I42 in `notifications`, I43 in `transports`, I44 in
+`acknowledgements`, and the others here, in `rings` and in `replicas`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -88,7 +89,6 @@ from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.action import Action
 from sim.checks import (
-    detachments,
     host_facts,
     lost_hosts,
     notifications,
@@ -102,6 +102,7 @@ from sim.checks import (
 )
 from sim.checks import services as serving
 from sim.checks.acknowledged_writes import WriteChecks
+from sim.checks.acknowledgements import AcknowledgementChecks
 from sim.checks.address_requests import AddressRequestChecks
 from sim.checks.addresses import ForeignAddressChecks, NestedSubnetChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
@@ -113,7 +114,6 @@ from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.forbidden_traffic import ForbiddenTrafficChecks
 from sim.checks.kept_addresses import KeptAddressChecks
-from sim.checks.lans import LanChecks
 from sim.checks.links import LinkChecks
 from sim.checks.lock import LockChecks
 from sim.checks.mobility import MobilityChecks
@@ -122,7 +122,6 @@ from sim.checks.policies import PolicyChecks
 from sim.checks.purge import PurgeChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, contradiction_count, exceeded_limit, view_difference
-from sim.checks.restored_facts import RestoredFactChecks
 from sim.checks.rings import RingChecks
 from sim.checks.separation import SeparationChecks
 from sim.checks.working_paths import WorkingPaths
@@ -154,12 +153,11 @@ class Checks:
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
         self._writes = WriteChecks(simulation)
+        self._acknowledgements = AcknowledgementChecks(simulation)
         self._availability = AvailabilityChecks(simulation, self._facts, self._rings)
         self._ephemeral = EphemeralChecks(simulation)
         self._purge = PurgeChecks(simulation, self._store)
-        self._restored_facts = RestoredFactChecks(simulation, self._store)
         self._lock = LockChecks(simulation)
-        self._lans = LanChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
         self._networks = NetworkChecks(simulation, self._duplicates)
         self._kept_addresses = KeptAddressChecks(simulation)
@@ -171,7 +169,7 @@ class Checks:
         self.requests = AddressRequestChecks(
             simulation, self._facts, rings=self._rings, availability=self._availability, paths=self._paths
         )
-        conditions = Conditions(simulation, self._paths, self._availability)
+        self._conditions = conditions = Conditions(simulation, self._paths, self._availability)
         self._forbidden_traffic = ForbiddenTrafficChecks(conditions)
         self._deadlines = DeadlineChecks(
             conditions, (*service_availability.RULES, *lost_hosts.RULES, *notifications.RULES)
@@ -182,7 +180,6 @@ class Checks:
     def performed(self, action: Action) -> None:
         """Record how a step has changed the world."""
         self.connectivity.performed(action)
-        self._restored_facts.performed(action)
         self._paths.look()
 
     def sent(self, host: Host, message: Message) -> None:
@@ -208,9 +205,9 @@ class Checks:
     def answered(self, host: Host, answer: Answer) -> None:
         """Check I2 on the addresses in a response, I3 on the host that allocated them, I17, I27, I29 and I44."""
         self._writes.observer.answered(host, answer)
+        self._separation.answered(host, answer)
+        self._acknowledgements.answered(host, answer)
         pending = self._expected.pending[host.index].get(answer.request)
-        if pending and isinstance(answer.reply, Ok):
-            detachments.acknowledged(self._simulation, host, pending)
         if pending and (user := self._expected.users[host.index].get(pending.user)):
             if not isinstance(answer.reply, Ok):
                 self._availability.refused(host, pending, answer.reply.why)
@@ -256,6 +253,7 @@ class Checks:
         """Drop the expectations that a crash invalidates."""
         self._simulation.crashed(host)
         self._names.crashed(host)
+        self._separation.crashed(host)
 
     def started(self, host: Host, recovered: Recovered) -> None:
         """Pass recovered facts to the observer, because a commit can be durable without having been acknowledged."""
@@ -275,6 +273,7 @@ class Checks:
         Effects are checked when they are executed.
         """
         self._separation.applied(host, event)
+        self._acknowledgements.applied(host, event)
         self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
         for effect in effects:
             if isinstance(effect, ListContainers | SetRelay):
@@ -322,11 +321,9 @@ class Checks:
         projects.snapshot(self._simulation)
         self._cluster.snapshot()
         self._ephemeral.snapshot()
-        self._policies.snapshot()
         self._writes.observer.snapshot()
         self.requests.snapshot()
         self._lock.snapshot()
-        self._lans.snapshot()
         running_containers.snapshot(self._simulation)
         by_root: dict[int, tuple[Host, Replica]] = {}
         for host in self._world.hosts:
@@ -388,7 +385,6 @@ class Checks:
         problems.extend(self._lock.unfinished(replicas))
         problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(host_facts.unfinished(self._simulation, replicas))
-        problems.extend(self._restored_facts.unfinished(replicas))
         if problems and not is_exhaustive:
             return problems
         problems.extend(self._names.unfinished(replicas))
@@ -399,7 +395,7 @@ class Checks:
         problems.extend(misplaced_addresses(members, self._expected))
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(projects.unfinished(self._simulation, replicas))
-        problems.extend(serving.unfinished(self._simulation, replicas))
+        problems.extend(serving.unfinished(self._conditions, replicas))
         if difference := view_difference(replicas):
             problems.insert(0, difference)
         return (
@@ -454,7 +450,6 @@ class Checks:
             if delta.origin.peer != host.config.peer:
                 continue
             self._relayed.observe(host, delta)
-            self._restored_facts.saved(host, delta)
             result = self._store.join(delta)
             if isinstance(result, Joined):
                 self._reachability.saved(host, result)

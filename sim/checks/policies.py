@@ -1,8 +1,8 @@
 """Checks the simulator's invariant I17: no kernel forwards traffic that the network policies known to its host deny.
 
-The kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. A
-change takes time to reach the kernel, especially if operations fail, so a difference is a violation only if it
-persists. An interface must have its policies as soon as it comes up, unless they have just changed.
+An interface must have its policies as soon as it comes up, unless they have just changed. After faults end, the
+kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. I38
+covers the time in between.
 
 `expected_policies` says which policies a host must know. The peers are those of the agent's compiler, because it may
 attribute a contested address to either holder. I28 and I38 take them from the world.
@@ -29,10 +29,6 @@ from sim.world.packets import EndpointId
 
 SETTLED_US = 10_000_000
 """Time after a policy change until all earlier decisions have reached the kernel."""
-LASTS_US = 80_000_000
-"""A difference that persists this long is a violation. It allows for several retries."""
-CHECK_US = 10_000_000
-"""Interval between comparisons, which are slow."""
 OTHERS_MAX = 12
 """Number of peer addresses that each container is tested against."""
 TESTED_PORTS = ((6, 80), (6, 81), (17, 53), (1, 0))
@@ -48,8 +44,6 @@ class PolicyChecks:
         self._simulation = simulation
         self._world = simulation.world
         self._revisions: dict[int, tuple[int, int]] = {}
-        self._since_us: dict[tuple[int, str], int] = {}
-        self._checked_us = -CHECK_US
 
     def applied(self, host: Host) -> None:
         """Record when a host's policies change."""
@@ -80,20 +74,6 @@ class PolicyChecks:
         for is_into in (True, False):
             if enforced.selecting(workload, is_into=is_into) and _set_of(host, endpoint, is_into=is_into) == NO_SET:
                 raise Violation(f"I17: {endpoint[0]} at {host.name} is up, but the kernel has no policy for it")
-
-    def snapshot(self) -> None:
-        """Check that no denied traffic passes for long."""
-        now_us, before = self._world.now_us, self._since_us
-        if now_us < self._checked_us + CHECK_US:
-            return
-        self._since_us, self._checked_us = {}, now_us
-        for host in self._world.hosts:
-            if not isinstance(host.replica, Replica) or host.is_paused:
-                continue
-            for leak in _leaks(self._simulation, host, host.replica):
-                since_us = self._since_us[host.index, leak] = before.get((host.index, leak), now_us)
-                if now_us - since_us > LASTS_US:
-                    raise Violation(f"I17: {leak} at {host.name} for {LASTS_US // 1_000_000} s")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
         """Describe the kernels whose policy maps differ from the desired state."""

@@ -1,163 +1,221 @@
-"""Checks what `weave forget` promises. The expectations follow from the commands and the TCP connections.
+"""Checks the simulator's invariant I36: hosts stay together, unless a command has said that it separates them.
 
-I36: two groups that were separated as the manual says stay apart, until a host gets a target in the other group. This
-applies once the command has reached all hosts, and no connection is left between the groups. It ends if a disk
-loses the command, or if hosts leave or change their addresses.
+The expectations follow from the commands, their responses and the TCP connections, and from no rule of the agent.
 
-I37: forgetting a retired host separates no others.
+**Together.** Two working hosts are in one network within `REUNION_US` if one has a working address of the other: a
+target, or where they were last connected. Only a printed separation excuses them, until a target joins its groups.
+
+**Apart.** The groups that a command has printed while all hosts were connected stay apart once no connection is left
+between them. As `docs/how-to/hosts.md` says, that ends if a host is connected or launched to another group or restored
+from an older backup, or if a host leaves before the connections have closed.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import product
+from itertools import combinations
 
-from core.events import CommandReceived, Connect, Event, Forget, Started
-from core.ordered_set import OrderedSet
+from core.effects import Answer, Ok
+from core.events import CommandReceived, Connect, Event, Forget, Leave, RemovePeers, Started
+from core.replica import Replica
+from core.types import RequestId
 from crdt.fact import Origin
-from sim import actions
-from sim.checks.working_paths import SETTLED_US, WorkingPaths, are_connected
+from sim.checks.working_paths import HOSTS_MAX, WorkingPaths, are_connected
 from sim.expected.groups import Pair, group_of
+from sim.expected.separations import Sides, printed_sides
 from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.tcp_handshake import DIAL_TIMEOUT_US, HANDSHAKE_TIMEOUT_US
 
-SPREAD_US = 2_000_000
-"""Time for a working host to save a command, and for the others to react to it."""
+REUNION_US = 90_000_000
+"""Time for a dead connection to time out, for its link to expire, and for one more dial."""
+SPREAD_US = 5_000_000
+"""Time for the effect of a command to reach the disks of all hosts (I41)."""
 IN_FLIGHT_US = DIAL_TIMEOUT_US + HANDSHAKE_TIMEOUT_US
 """For this long, a dial from before the separation may still succeed."""
-TURNOVER = (actions.ResetHost, actions.Retire, actions.ReplaceHost, actions.Renumber)
 
 
 @dataclass(slots=True)
-class _Separation:
-    """A `weave forget` of a connected target."""
+class _Promise:
+    """A separation that must hold."""
 
-    at_us: int
+    sides: Sides
     heads: dict[Origin, int] | None = None
-    """What all hosts held once the command had spread; None until then."""
+    """The length of each host's stream once the command had spread; None until then."""
     apart_us: int | None = None
     """Since when no connection has joined the groups."""
 
 
 class SeparationChecks:
-    """Follows the targets of all hosts."""
+    """Follows the commands that change targets."""
 
     def __init__(self, simulation: Simulation, paths: WorkingPaths) -> None:
         self._simulation = simulation
         self._world = simulation.world
         self._paths = paths
-        self._targets: dict[tuple[int, str], Pair] = {}
-        """By host and address: that host, and the one at the address."""
-        self._separations: dict[Pair, _Separation] = {}
-        self._launched: OrderedSet[int] = OrderedSet()
+        self._requests: dict[tuple[int, RequestId], Connect | Forget] = {}
+        self._promises: list[_Promise] = []
+        self._commanded_us = 0
+        """When a host last started, or received or answered such a command."""
+        self._split_us: dict[tuple[Pair, Pair], int] = {}
+        """By two hosts and their lives, since when they have been in different networks without an excuse."""
 
     def applied(self, host: Host, event: Event) -> None:
-        """Record the launches and commands that change a host's targets."""
+        """Record a start or a command."""
         if isinstance(event, Started):
             self._started(host)
-        elif isinstance(event, CommandReceived) and isinstance(event.command, Connect):
-            self._add_targets(host, event.command.peers, replace=event.command.replace)
-        elif isinstance(event, CommandReceived) and isinstance(event.command, Forget):
-            self._forget(host, event.command.peers)
+        elif isinstance(event, CommandReceived) and isinstance(event.command, Connect | Forget):
+            self._requested(host, event.request, event.command)
+        elif isinstance(event, CommandReceived) and isinstance(event.command, Leave | RemovePeers):
+            self._promises = [promise for promise in self._promises if promise.apart_us is not None]
+
+    def answered(self, host: Host, answer: Answer) -> None:
+        """Record the response to a command."""
+        command = self._requests.pop((host.index, answer.request), None)
+        if command is None or not isinstance(answer.reply, Ok):
+            return
+        self._commanded_us = self._world.now_us
+        if isinstance(command, Connect):
+            self._simulation.targets.connected(host, command)
+        elif sides := printed_sides(answer.reply.text, self._world.hosts):
+            self._printed(sides)
+
+    def crashed(self, host: Host) -> None:
+        """Excuse what an interrupted `weave forget` may have printed."""
+        for key in [key for key in self._requests if key[0] == host.index]:
+            command = self._requests.pop(key)
+            if isinstance(command, Forget):
+                self._excuse(host, command.peers)
 
     def snapshot(self) -> None:
-        """Check I36 and I37. Raises: Violation."""
-        simulation = self._simulation
-        if self._separations and self._have_members_changed():
-            self._separations.clear()
-        for pair, separation in self._separations.items():
-            if separation.heads is None and self._world.now_us - separation.at_us >= SPREAD_US:
-                separation.heads = self._common_heads()
-            if separation.heads is not None:
-                self._check_apart(pair, separation)
-        if any(target in simulation.retired for _, target in simulation.forgotten):
-            self._check_together()
+        """Check I36. Raises: Violation."""
+        running = self._simulation.up()
+        if len(running) > HOSTS_MAX:
+            return
+        connections = _connections(running)
+        self._check_together(running, connections)
+        is_quiet = not self._requests and self._world.now_us - self._commanded_us >= SPREAD_US
+        if self._simulation.separations and is_quiet:
+            self._settle_commands()
+        for promise in self._promises:
+            self._check_apart(promise, connections)
+
+    # Commands.
 
     def _started(self, host: Host) -> None:
-        if not host.config.resume or host.index not in self._launched:
-            self._add_targets(host, host.config.targets, replace=True)
-        self._launched.add(host.index)
-        self._separations = {
-            pair: separation
-            for pair, separation in self._separations.items()
-            if separation.heads is not None and _holds(host, separation.heads)
-        }
+        self._commanded_us = self._world.now_us
+        self._simulation.targets.started(host)
+        self._promises = [promise for promise in self._promises if _knows_of(host, promise)]
+        self._end_promises(host, self._simulation.targets.of(host))
 
-    def _add_targets(self, host: Host, addresses: tuple[str, ...], *, replace: bool) -> None:
-        kept = {key: pair for key, pair in self._targets.items() if not replace or pair[0] != host.index}
-        targets = kept | self._pairs(host, addresses)
-        if targets != self._targets:
-            # The groups have changed, which the hosts on the other side cannot know.
-            self._separations.clear()
-        self._targets = targets
+    def _requested(self, host: Host, request: RequestId, command: Connect | Forget) -> None:
+        self._commanded_us = self._world.now_us
+        removed = self._simulation.targets.requested(host, command)
+        self._requests[host.index, request] = command
+        if isinstance(command, Connect):
+            self._end_promises(host, command.peers)
+        if not isinstance(host.replica, Replica):
+            # Versions up to 0.12.0 separate hosts without saying so.
+            self._excuse(host, removed)
 
-    def _forget(self, host: Host, addresses: tuple[str, ...]) -> None:
-        now_us = self._world.now_us
-        self._separations = {pair: _Separation(now_us) for pair in self._separations}
-        for key, pair in self._pairs(host, addresses).items():
-            other = self._world.hosts[pair[1]]
-            if self._targets.pop(key, None) and are_connected(host, other) and self._is_calm(host, other):
-                self._separations[pair] = _Separation(now_us)
+    def _printed(self, sides: Sides) -> None:
+        """A command replaces the earlier ones, unless some hosts may not learn of it."""
+        is_united = self._is_united()
+        self._simulation.separations.add(sides, replaces_others=is_united)
+        self._promises = [it for it in self._promises if it.apart_us is not None and _keeps_apart(sides, it.sides)]
+        if is_united and not self._simulation.scenario.cluster:
+            self._promises = [_Promise(sides)]
 
-    def _check_apart(self, pair: Pair, separation: _Separation) -> None:
-        hosts, now_us = self._world.hosts, self._world.now_us
-        targets = self._targets.values()
-        if pair[1] in group_of(pair[0], targets):
+    def _excuse(self, host: Host, addresses: Iterable[str]) -> None:
+        for other in filter(None, map(self._host_at, addresses)):
+            if other is not host:
+                self._simulation.separations.add({host.index: 0, other.index: 1})
+                self._promises = []
+
+    def _end_promises(self, host: Host, addresses: Iterable[str]) -> None:
+        """End the promises that new targets of a host overrule."""
+        for other in filter(None, map(self._host_at, addresses)):
+            self._promises = [it for it in self._promises if it.sides.get(host.index) == it.sides.get(other.index)]
+
+    def _settle_commands(self) -> None:
+        """Apply the commands that every host has had the time to learn of."""
+        simulation = self._simulation
+        if not self._is_united():
+            self._promises = [promise for promise in self._promises if promise.heads is not None]
             return
-        # Nobody can tell which host is at a target that cannot be dialled.
-        usable = [(one, other) for one, other in targets if self._simulation.can_dial(hosts[one], hosts[other])]
-        across = product(group_of(pair[0], usable), group_of(pair[1], usable))
-        joined = next(((one, other) for one, other in across if are_connected(hosts[one], hosts[other])), None)
-        if joined is None:
-            separation.apart_us = separation.apart_us or now_us
-        elif separation.apart_us is None or now_us - separation.apart_us <= IN_FLIGHT_US:
-            separation.apart_us = None
+        hosts = simulation.up()
+        simulation.separations.join(
+            (host.index, other.index) for host in hosts for other in hosts if simulation.dials_target(host, other)
+        )
+        streams = [(host.replica.store, host.replica.facts.me) for host in hosts if host.replica is not None]
+        for promise in self._promises:
+            promise.heads = promise.heads or {origin: store.seq(origin) for store, origin in streams}
+
+    # Checks.
+
+    def _check_together(self, running: list[Host], connections: list[Pair]) -> None:
+        now_us, before = self._world.now_us, self._split_us
+        self._split_us = {}
+        networks = {host.index: min(group_of(host.index, connections)) for host in running}
+        for one, other in combinations(running, 2):
+            if networks[one.index] == networks[other.index] or not self._must_meet(one, other):
+                continue
+            key = (one.index, other.index), (one.life, other.life)
+            self._split_us[key] = before.get(key, now_us)
+            if now_us - self._split_us[key] >= REUNION_US:
+                raise Violation(f"I36: {one.name} and {other.name} do not reconnect, but no command has separated them")
+
+    def _check_apart(self, promise: _Promise, connections: list[Pair]) -> None:
+        now_us, sides = self._world.now_us, promise.sides
+        across = [(one, other) for one, other in connections if sides.get(one) != sides.get(other)]
+        if promise.heads is None:
+            return
+        if not across:
+            promise.apart_us = promise.apart_us or now_us
+        elif promise.apart_us is None or now_us - promise.apart_us <= IN_FLIGHT_US:
+            promise.apart_us = None
         else:
-            names = " and ".join(hosts[index].name for index in joined)
+            names = " and ".join(self._world.hosts[index].name for index in across[0])
             raise Violation(f"I36: {names} are connected, although 'weave forget' has separated their groups")
 
-    def _check_together(self) -> None:
-        hosts = self._world.hosts
-        connected = [(one, other) for one, other in self._paths.since_us if are_connected(hosts[one], hosts[other])]
-        for one, other in self._paths.since_us:
-            if self._is_calm(hosts[one], hosts[other]) and other not in group_of(one, connected):
-                names = f"{hosts[one].name} and {hosts[other].name}"
-                raise Violation(f"I37: {names} do not reconnect after a retired host was forgotten")
+    # Queries.
 
-    def _is_calm(self, one: Host, other: Host) -> bool:
-        """Return whether two hosts have a working path, and no path has changed for a while."""
-        changed_us = max(self._paths.changed_us, self._paths.frozen_us)
-        return self._paths.is_settled(one, other) and self._world.now_us - changed_us >= SETTLED_US
-
-    def _have_members_changed(self) -> bool:
+    def _must_meet(self, one: Host, other: Host) -> bool:
         simulation = self._simulation
-        is_automatic = simulation.scenario.cluster or any(host.config.ephemeral_ms for host in self._world.hosts)
-        has_turnover = any(kind in TURNOVER for kind, _ in simulation.applied_us)
-        return bool(is_automatic or has_turnover or simulation.called_dead or simulation.reinstalled)
+        has_address = simulation.knows_address(one, other) or simulation.knows_address(other, one)
+        return (
+            has_address and self._paths.lets_connect(one, other) and not simulation.separations.may_be_apart(one, other)
+        )
 
-    def _common_heads(self) -> dict[Origin, int] | None:
-        """Return the length of each host's stream, if all hosts work and have all of them."""
-        hosts = self._world.hosts
-        heads = {}
-        for host in hosts:
-            if host.replica is None or self._world.now_us - self._paths.frozen_us < SETTLED_US:
-                return None
-            heads[host.replica.facts.me] = host.replica.store.seq(host.replica.facts.me)
-        return heads if all(_holds(host, heads) for host in hosts) else None
+    def _is_united(self) -> bool:
+        """Return whether all hosts that are not retired have been working and connected for a while."""
+        first, *others = hosts = [host for host in self._world.hosts if host.index not in self._simulation.retired]
+        is_settled = all(self._paths.is_dependable(first, other) for other in others)
+        return is_settled and len(group_of(first.index, _connections(hosts))) == len(hosts)
 
-    def _pairs(self, host: Host, addresses: tuple[str, ...]) -> dict[tuple[int, str], Pair]:
-        dialled = self._world.network.lans.dialled
-        indices = {address: dialled(host.index, address.partition(":")[0]) for address in addresses}
-        return {(host.index, address): (host.index, index) for address, index in indices.items() if index is not None}
+    def _host_at(self, target: str) -> Host | None:
+        """Return the host that has or had an address."""
+        address, addresses = target.partition(":")[0], self._world.network.addresses
+        return self._world.hosts[addresses.last_host_at(address)] if addresses.is_known(address) else None
 
 
-def _holds(host: Host, heads: dict[Origin, int]) -> bool:
-    """Return whether an agent has these streams up to these lengths, or later incarnations of them."""
-    assert host.replica is not None, "its agent is running"
-    saved = host.replica.store
-    return all(
+def _connections(hosts: list[Host]) -> list[Pair]:
+    return [(one.index, other.index) for one, other in combinations(hosts, 2) if are_connected(one, other)]
+
+
+def _keeps_apart(new: Sides, old: Sides) -> bool:
+    """Return whether new groups part all hosts that the old ones have parted."""
+    return all(new.get(one) != new.get(other) for one, other in combinations(old, 2) if old[one] != old[other])
+
+
+def _knows_of(host: Host, promise: _Promise) -> bool:
+    """Return whether a starting agent has the command in its journal, or has no journal and so knows no addresses."""
+    if promise.heads is None or not isinstance(host.replica, Replica):
+        return False
+    saved = host.disk.synced
+    return not saved.count or all(
         saved.seq(origin) >= seq or any(other > origin for other in saved.incarnations(origin.peer))
-        for origin, seq in heads.items()
+        for origin, seq in promise.heads.items()
     )

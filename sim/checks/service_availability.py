@@ -11,10 +11,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from core.facts.keys import service_key
+from core.ordered_set import OrderedSet
 from core.services.listeners import TARGETS_MAX
+from core.types import address_of, cidr_of
 from sim.checks.deadlines import Conditions, Rule
 from sim.checks.readiness import is_ready
-from sim.checks.services import has_address_for, installed_targets
 from sim.expected.services import Promised, name_of
 from sim.expected.state import User
 from sim.simulation import Simulation
@@ -105,6 +106,16 @@ def ports(conditions: Conditions) -> Iterator[Port]:
             ]
             targets = [address for address, _ in installed_targets(host, simulation.expected.services.port_of(number))]
             yield Port(host, f"service {name_of(number)} on {host.name}", targets, reachable)
+
+
+def installed_targets(host: Host, port: int) -> OrderedSet[tuple[str, int]]:
+    """Return the endpoints to which a host's kernel forwards a port."""
+    return OrderedSet(target for item in host.kernel.listeners() if item.port == port for target in item.targets)
+
+
+def has_address_for(host: Host, address: str) -> bool:
+    """Return whether a host has an overlay address in the subnet of an endpoint."""
+    return any(address_of(address) in cidr_of(item.cidr).subnet for item in host.kernel.exposed())
 
 
 def _services(conditions: Conditions) -> Iterator[tuple[int, Promised, list[Host]]]:

@@ -56,9 +56,9 @@ def blocks_tcp(simulation: Simulation, source: Host, target: Host) -> bool:
     return not simulation.world.network.carries(source.index, target.index, TRANSPORTS[-1])
 
 
-def must_not_connect(simulation: Simulation, source: Host, target: Host) -> bool:
-    """Hosts stay apart without a common password, and after `weave forget`."""
-    return not any(key in target.keys for key in source.keys) or (source.index, target.index) in simulation.forgotten
+def lacks_password(_simulation: Simulation, source: Host, target: Host) -> bool:
+    """Hosts stay apart without a common password."""
+    return not any(key in target.keys for key in source.keys)
 
 
 def loses_too_much(simulation: Simulation, source: Host, target: Host) -> bool:
@@ -95,7 +95,7 @@ def has_broken_connection(simulation: Simulation, source: Host, target: Host) ->
 
 LINK_EXEMPTIONS = (
     blocks_tcp,
-    must_not_connect,
+    lacks_password,
     loses_too_much,
     is_too_slow,
     has_dead_connection,
@@ -155,6 +155,11 @@ class WorkingPaths:
         link = self._links.get((min(one.index, other.index), max(one.index, other.index)))
         return self.frozen_us if link is None or not are_connected(one, other) else min(link.since_us, self.frozen_us)
 
+    def lets_connect(self, one: Host, other: Host) -> bool:
+        """Return whether two running hosts and the path between them work, so that they reconnect promptly."""
+        is_usable = self.is_working(one) and self.is_working(other) and self._link_state(one, other) is not None
+        return is_usable and not self._may_have_lost_many()
+
     def is_working(self, host: Host) -> bool:
         """Return whether the links of a running host count."""
         if host.is_paused:
@@ -213,19 +218,22 @@ class WorkingPaths:
 
     def _may_connect(self, one: Host, other: Host, link: _Link) -> bool:
         """Return whether two hosts are connected, or one knows where to dial the other without a long backoff."""
-        disks, hosts = (one.disk.lifetime, other.disk.lifetime), self._world.hosts
+        disks = one.disk.lifetime, other.disk.lifetime
         if (made_us := _connected_since_us(one, other)) is not None:
             self._met.add(disks)
             self._simulation.known_addresses.connected(one, other, self._world.now_us - max(made_us, link.since_us))
             return True
-        # The manual promises a prompt reconnection only for so many lost hosts.
-        if sum(host.life > 0 for host in hosts) > RECONNECT_PEERS_MAX + 1:
+        if self._may_have_lost_many():
             return False
         diallers = [near for near, far in ((one, other), (other, one)) if self._simulation.can_find(near, far)]
         # An address that has never answered has a long backoff.
         if disks not in self._met:
             return any(link.since_us - host.started_us <= FIRST_DIALS_US for host in diallers)
         return bool(diallers)
+
+    def _may_have_lost_many(self) -> bool:
+        """The manual promises a prompt reconnection only for so many lost hosts."""
+        return sum(host.life > 0 for host in self._world.hosts) > RECONNECT_PEERS_MAX + 1
 
 
 def are_connected(one: Host, other: Host) -> bool:

@@ -20,10 +20,15 @@ class KnownAddresses:
         """Record that two working hosts have been connected for some time."""
         for near, far in ((one, other), (other, one)) if for_us >= MET_US else ():
             if far.replica is not None and near.disk.head(far.replica.facts.me) is not None:
-                address = self._network.address_seen(far.index, near.index)
-                self._addresses[near.disk.lifetime, far.disk.lifetime] = address
+                self._addresses[near.disk.lifetime, far.disk.lifetime] = self._address_seen(far, near)
 
-    def is_current(self, host: Host, other: Host) -> bool:
-        """Return whether a host has seen another at the address that the other's interface has now."""
-        known = self._addresses.get((host.disk.lifetime, other.disk.lifetime))
-        return known == self._network.addresses.own(other.index)
+    def get(self, host: Host, other: Host) -> str:
+        """Return the address at which a host has last seen another; empty if it has not."""
+        return self._addresses.get((host.disk.lifetime, other.disk.lifetime), "")
+
+    def _address_seen(self, host: Host, by: Host) -> str:
+        network = self._network
+        is_public = any(connection.is_public for connection in network.between(host.index, by.index))
+        if is_public and host.index in network.lans.servers:
+            return network.addresses.public(host.index)
+        return network.address_seen(host.index, by.index)

@@ -142,7 +142,9 @@ class BackUp(HostAction):
     phrases = ("a disk is backed up", "disks are backed up {} times")
 
     def apply(self, simulation: Simulation) -> bool:
-        simulation.world.hosts[self.host].disk.back_up()
+        host = simulation.world.hosts[self.host]
+        host.disk.back_up()
+        simulation.targets.backed_up(host)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -164,14 +166,18 @@ class RollBack(HostAction):
         if _may_forget(simulation, host):
             simulation.world.crash(host, power=False)
             host.disk.roll_back()
+            simulation.targets.restored(host)
+            if simulation.scenario.resume:
+                # The backup may have no target that works.
+                _record_fork(simulation, host)
             return True
         if simulation.can_call(host) or not _may_act_on_backup(simulation, host):
             return False
         simulation.world.crash(host, power=True)
         host.disk.roll_back()
+        simulation.targets.restored(host)
         simulation.crashed(host)
-        origin = host.disk.backup.incarnations(host.config.peer)[-1]
-        simulation.forks.setdefault(origin, host.disk.backup.seq(origin))
+        _record_fork(simulation, host)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -279,6 +285,12 @@ def regular_backups(context: GeneratorContext) -> Iterator[Action]:
     """Take periodic backups, so that rollbacks have something to restore."""
     context.schedule.every(0, PAUSE_MS, context.entropy, lambda: _back_up(context))
     yield from ()
+
+
+def _record_fork(simulation: Simulation, host: Host) -> None:
+    """Allow a restored host to reuse the sequence numbers that its backup lacks."""
+    for origin in host.disk.backup.incarnations(host.config.peer)[-1:]:
+        simulation.forks.setdefault(origin, host.disk.backup.seq(origin))
 
 
 def _may_forget(simulation: Simulation, host: Host) -> bool:

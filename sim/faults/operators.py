@@ -86,7 +86,8 @@ class ConnectTo(HostAction):
         if self.target == self.host or host.replica is None:
             return False
         simulation.forgotten.discard((self.host, self.target))
-        return simulation.operate(host, Connect((simulation.world.network.addresses.own(self.target),), False))
+        address = simulation.address_for(host, simulation.world.hosts[self.target])
+        return simulation.operate(host, Connect((address,), False))
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"connect {names[self.target]}"
@@ -103,15 +104,45 @@ class ForgetTarget(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        if host.replica is not None:
-            simulation.forgotten.add((self.host, self.target))
-            simulation.ever_forgotten.add((self.host, self.target))
-            if self.target not in simulation.retired:
-                simulation.dividing.add((self.host, self.target))
-        return simulation.operate(host, Forget((simulation.world.network.addresses.own(self.target),)))
+        address = simulation.address_for(host, simulation.world.hosts[self.target])
+        return ForgetAddress(self.host, address).apply(simulation)
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"forget {names[self.target]}"
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetAddress(HostAction):
+    """`weave forget` for an address, which its host may have given up."""
+
+    address: str
+    tone = ActionCategory.USE
+    phrases = ("an operator forgets an address", "operators forget addresses {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host, addresses = simulation.world.hosts[self.host], simulation.world.network.addresses
+        if host.replica is not None and addresses.is_known(self.address):
+            simulation.forgotten.add((self.host, addresses.last_host_at(self.address)))
+            simulation.ever_forgotten.add((self.host, addresses.last_host_at(self.address)))
+        return simulation.operate(host, Forget((self.address,)))
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"forget {self.address}"
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaceTargets(HostAction):
+    """`weave connect --replace`."""
+
+    addresses: tuple[str, ...]
+    tone = ActionCategory.USE
+    phrases = ("an operator replaces the peers of a host", "operators replace the peers of hosts {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        return simulation.operate(simulation.world.hosts[self.host], Connect(self.addresses, True))
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return " ".join(("connect --replace", *self.addresses))
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,7 +278,13 @@ def hidden(_context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """Undo each `weave forget` of a launch target. Any other command would do the agents' work for them."""
+    """Undo each `weave forget` of a launch target, and all if one has separated hosts.
+
+    Any other command would do the agents' work for them.
+    """
     for index, target in tuple(simulation.forgotten):
-        if simulation.world.network.addresses.own(target) in simulation.world.hosts[index].config.targets:
+        is_launch_target = (
+            simulation.world.network.addresses.own(target) in simulation.world.hosts[index].config.targets
+        )
+        if is_launch_target or simulation.separations:
             ConnectTo(HostIndex(index), HostIndex(target)).apply(simulation)

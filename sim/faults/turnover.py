@@ -102,6 +102,7 @@ class ReplaceHost(HostAction):
         simulation.world.crash(host, power=True)
         simulation.release_users(host)
         simulation.former_names.add(host.config.peer)
+        simulation.separations.replaced(host)
         addresses.renumber(self.host)
         host.config = replace(
             host.config,
@@ -132,7 +133,7 @@ def _change(context: GeneratorContext) -> Iterator[Action]:
         return
     possible = list(_survivable(simulation, members, simulation.can_find))
     # These changes test no remembered address, so they are the second choice.
-    easy = list(_survivable(simulation, members, partial(_dials_target, simulation)))
+    easy = list(_survivable(simulation, members, simulation.has_target))
     if possible:
         change, index = entropy.choice([item for item in possible if item not in easy] or possible)
         context.later(REBOOT_MS, partial(_reboot, context))
@@ -184,10 +185,6 @@ def _reboot(context: GeneratorContext) -> Iterator[Action]:
         host = context.entropy.choice(members)
         yield CutPower(HostIndex(host.index))
         context.later(DOWN_MS, starting(host))
-
-
-def _dials_target(simulation: Simulation, host: Host, other: Host) -> bool:
-    return simulation.can_dial(host, other) and simulation.has_target(host, other)
 
 
 def _dials_other_than(dials: Dials, renumbered: Host, host: Host, other: Host) -> bool:

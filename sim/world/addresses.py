@@ -40,6 +40,10 @@ class Addresses:
         host = self._hosts.get(address)
         return host if host is not None and self.own(host) == address else None
 
+    def is_known(self, address: str) -> bool:
+        """Return whether a host or a NAT has or had an address."""
+        return address in self._hosts
+
     def last_host_at(self, address: str) -> int:
         """Return the host that has or had an address, or whose NAT does."""
         return self._hosts[address]

@@ -174,17 +174,26 @@ def test_interrupted_handshake_does_not_delay_reconnection_for_long() -> None:
     assert network.links(C) == 1
 
 
-@pytest.mark.parametrize("way", ["address", "nickname", "--no-discovery"])
-def test_nothing_is_dialled_after_forget_or_without_discovery(way: str) -> None:
+def test_nothing_is_dialled_without_discovery() -> None:
     network = without_founder(kernels=False)
     network.perform(CutPower(C))
     network.wait(120_000)
-    reconfigure(network, B, discovery=way != "--no-discovery")
-    if way != "--no-discovery":
-        network.simulation.operate(network.world.hosts[B], Forget((address_of(C) if way == "address" else "c",)))
+    reconfigure(network, B, discovery=False)
     network.clear_history()
     network.wait(120_000)
     assert dials(network, B, C) == []
+
+
+@pytest.mark.parametrize("argument", [address_of(C), "c"])
+def test_forgotten_member_that_is_down_is_dialled_until_it_is_removed(argument: str) -> None:
+    network = without_founder(kernels=False)
+    network.perform(CutPower(C))
+    network.wait(120_000)
+    network.simulation.operate(network.world.hosts[B], Forget((argument,)))
+    network.clear_history()
+    network.wait(30_000)
+    assert network.simulation.expected.replies[B][-1].endswith("run: weave rmpeer c\n")
+    assert dials(network, B, C)
 
 
 def test_upgraded_host_learns_from_its_links_beside_a_host_of_0_10_0() -> None:

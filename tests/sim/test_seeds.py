@@ -22,6 +22,7 @@ AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
 SWARM_SEEDS = (*range(12), 23, 28, 137)
 """The last three seeds renumber a host, stall a disk and replace a host."""
+OPERATORS_SEEDS = range(100)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
 
@@ -68,6 +69,11 @@ def swarm() -> Campaign:
 
 
 @pytest.fixture(scope="module")
+def histories() -> Campaign:
+    return explore(OPERATORS_SEEDS, profile="operators")
+
+
+@pytest.fixture(scope="module")
 def tally(campaign: Campaign) -> Tally:
     return campaign.tally
 
@@ -106,6 +112,10 @@ def test_swarm_profile_violates_no_invariant(swarm: Campaign) -> None:
     assert swarm.tally.partitioned >= len(SWARM_SEEDS) // 2
 
 
+def test_histories_of_operators_violate_no_invariant(histories: Campaign) -> None:
+    assert histories.is_clean, str(histories)
+
+
 def test_every_kind_of_action_is_applied_by_some_seed(
     tally: Tally,
     edges: Campaign,
@@ -113,9 +123,10 @@ def test_every_kind_of_action_is_applied_by_some_seed(
     clusters: Campaign,
     policies: Campaign,
     swarm: Campaign,
+    histories: Campaign,
     turnover: tuple[Campaign, ...],
 ) -> None:
-    others = (edges, services, clusters, policies, swarm, *turnover)
+    others = (edges, services, clusters, policies, swarm, histories, *turnover)
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
 
 

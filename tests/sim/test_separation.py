@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from itertools import product
 from unittest.mock import patch
 
 import pytest
 
 from core.events import Connect, Forget
-from core.facts.types import ForgottenRecord
-from core.mesh.connections import dial_planner
-from core.mesh.connections.operator_splits import Separation
-from core.views.problem_list import all_problems
+from core.facts.types import ForgottenRecord, SeparationRecord
+from core.health.problems import Problem
+from core.mesh.connections.operator_splits import WAITING_MAX, OperatorSplits, Separation
 from sim.actions import (
     BackUp,
     ConnectTo,
@@ -21,33 +18,23 @@ from sim.actions import (
     Heal,
     HostIndex,
     Kill,
+    RemovePeers,
+    ReplaceTargets,
     Retire,
     RollBack,
     Split,
     Start,
     Wipe,
 )
-from sim.checks.working_paths import are_connected
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
-from tests.sim.sites import network_of, reconfigure, replica_of, run_release, status_of
+from tests.sim.operators import STAR, TWO_GROUPS, D, forget, joined, networks, printed, problems_of, restart_all
+from tests.sim.sites import reconfigure, replica_of, run_release, status_of
 from tests.support.releases import VERSION_0_11_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
-D = HostIndex(3)
-TWO_GROUPS = (HostSpec("a", (B,)), HostSpec("b", (A, C)), HostSpec("c"), HostSpec("d", (C,)))
-"""Only the target of b joins a and b to c and d."""
-
-
-def joined(hosts: tuple[HostSpec, ...] = TWO_GROUPS) -> SimulatedNetwork:
-    """Return a settled network whose agents keep their targets when they restart."""
-    network = network_of(hosts, kernels=False, allow=("amnesia",))
-    network.run.snapshot_every_ms = 5_000
-    for host in network.world.hosts:
-        host.config = replace(host.config, resume=True)
-    network.wait(60_000)
-    return network
+E = HostIndex(4)
 
 
 def separate(network: SimulatedNetwork) -> SimulatedNetwork:
@@ -60,10 +47,7 @@ def separate(network: SimulatedNetwork) -> SimulatedNetwork:
 
 
 def assert_apart(network: SimulatedNetwork) -> None:
-    hosts = network.world.hosts
-    assert not any(are_connected(hosts[one], hosts[other]) for one, other in product((A, B), (C, D)))
-    assert are_connected(hosts[A], hosts[B])
-    assert are_connected(hosts[C], hosts[D])
+    assert networks(network) == "{} {} | {} {}".format(*(host.name for host in network.world.hosts))
 
 
 def restart(network: SimulatedNetwork, *hosts: HostIndex) -> None:
@@ -79,7 +63,7 @@ def test_groups_stay_apart_while_each_agent_restarts() -> None:
     for hosts in ((B,), (A,), (C,), (D,), (A, D, B, C)):
         restart(network, *hosts)
         assert_apart(network)
-    problems = all_problems(status_of(network, A), replica_of(network, A).facts)
+    problems = problems_of(network, A)
     assert [item.subject for item in problems if item.advice.startswith("'weave forget' has separated")] == ["c", "d"]
 
 
@@ -87,8 +71,9 @@ def test_groups_stay_apart_while_each_agent_restarts() -> None:
 def test_groups_stay_apart_after_a_restore(host: HostIndex) -> None:
     network = separate(joined())
     network.perform(BackUp(host))
-    reconfigure(network, host, nickname="renamed")
-    network.wait(20_000)
+    for nickname in ("first", "second"):
+        reconfigure(network, host, nickname=nickname)
+        network.wait(10_000)
     assert all(network.perform(RollBack(host), Start(host)))
     network.wait(60_000)
     assert replica_of(network, host).facts.me.incarnation > 1
@@ -188,23 +173,141 @@ def test_forgetting_a_retired_server_parts_nobody(forgetting: tuple[HostIndex, .
         assert network.links(B) == 1
 
 
-def test_forget_exempts_only_the_pairs_that_it_concerns() -> None:
+def test_command_prints_the_groups_and_all_hosts_warn_until_it_is_undone() -> None:
     network = joined()
-    network.perform(ForgetTarget(B, C))
+    assert forget(network, B, C) == (
+        "these groups are now separated, and will not reconnect once their connections close:\n"
+        "  a, b\n  c, d\nto undo this, run: weave connect 10.0.0.3\n"
+    )
+    for host, others in ((A, "c, d"), (B, "c, d"), (C, "a, b"), (D, "a, b")):
+        (problem,) = problems_of(network, host)
+        assert problem.kind == Problem.PEERS_SEPARATED
+        assert f"separated this host from {others}:" in problem.result
+        assert "run 'weave connect 10.0.0.3' on b" in problem.advice
+    network.perform(ConnectTo(B, C))
+    network.wait(3_000)
+    assert [problems_of(network, host) for host in (A, B, C, D)] == [[]] * 4
+    assert restart_all(network) == "a b c d"
+
+
+@pytest.mark.parametrize("pause_ms", [0, 1_000, 2_000, 10_000])
+@pytest.mark.parametrize(
+    ("hosts", "commands"),
+    [(STAR, ((C, A), (D, A))), ((*STAR[:2], HostSpec("c", (A,)), HostSpec("d", (B, C))), ((C, A), (D, B)))],
+    ids=["star", "ring"],
+)
+def test_commands_of_the_recipe_may_run_at_any_pace(
+    hosts: tuple[HostSpec, ...], commands: tuple[tuple[HostIndex, HostIndex], ...], pause_ms: int
+) -> None:
+    network = joined(hosts)
+    for host, target in commands:
+        network.perform(ForgetTarget(host, target))
+        network.wait(pause_ms)
+    network.wait(3_000)
+    assert "  a, b\n  c, d\n" in printed(network, D)
+    assert restart_all(network) == "a b | c d"
+
+
+def test_repeated_command_separates_once_no_other_target_joins_the_hosts() -> None:
+    network = joined((HostSpec("a", (B,)), HostSpec("b", (A,))))
+    assert forget(network, B, A).startswith("nobody is separated")
+    network.perform(ReplaceTargets(A, ()))
+    network.wait(1_000)
+    assert restart_all(network) == "a b"
+    assert "  a\n  b\n" in forget(network, B, A)
+    assert restart_all(network) == "a | b"
+
+
+@pytest.mark.parametrize(("host", "remaining"), [(B, "a | c d"), (C, "a b | d")])
+def test_groups_stay_apart_when_a_host_of_the_command_is_reset(host: HostIndex, remaining: str) -> None:
+    network = separate(joined())
+    assert all(network.perform(Retire(host)))
+    network.wait(10_000)
+    assert restart_all(network) == remaining
+
+
+def test_groups_stay_apart_when_the_writer_of_the_sides_is_purged() -> None:
+    network = joined((*TWO_GROUPS, HostSpec("e", (A,))), purge_ms=8_000)
+    forget(network, B, C)
+    assert restart_all(network) == "a b e | c d"
+    network.perform(CutPower(C), CutPower(D), Retire(B, with_reset=False))
+    network.wait(90_000)
+    assert all(network.perform(RemovePeers(A, (B,), True)))
+    network.wait(800_000)
+    facts = replica_of(network, A).facts
+    assert peer_name(B) not in facts.peers()
+    assert facts.has(SeparationRecord)
+    network.perform(Start(C), Start(D))
+    assert restart_all(network) == "a e | c d"
+
+
+def test_separated_group_splits_again() -> None:
+    network = separate(joined())
+    assert "  a, b\n  c\n  d\n" in forget(network, D, C)
+    assert restart_all(network) == "a b | c | d"
+
+
+def test_host_that_joins_one_group_does_not_dial_the_other() -> None:
+    network = joined((*TWO_GROUPS, HostSpec("e", (D,), starts=False)))
+    forget(network, B, C)
+    network.perform(Start(E))
+    network.wait(20_000)
+    assert restart_all(network) == "a b | c d e"
+
+
+def test_host_moves_to_another_network() -> None:
+    network = joined((*STAR[:3], HostSpec("d"), HostSpec("e", (D,))))
+    forget(network, C, A)
+    network.perform(Kill(C), Start(C), ConnectTo(C, D))
+    network.wait(20_000)
+    assert networks(network) == restart_all(network) == "a b | c d e"
+
+
+def test_groups_join_if_the_forgotten_host_is_reset_while_they_are_connected() -> None:
+    network = joined(STAR[:3])
+    assert "  a, c\n  b\n" in forget(network, B, A)
+    network.perform(Retire(A))
+    network.wait(10_000)
+    assert restart_all(network) == "b c"
+
+
+def test_command_separates_nobody_and_says_so_if_the_groups_do_not_fit() -> None:
+    network = joined()
+    with patch("core.mesh.connections.stored_sides.FACT_BODY_SIZE_MAX", 80):
+        assert "nobody is separated by this command, because there is no room" in forget(network, B, C)
+    assert restart_all(network) == "a b c d"
+
+
+def test_oldest_of_too_many_waiting_commands_is_decided_early() -> None:
+    network = joined()
+    network.perform(*[ForgetTarget(B, C)] * (WAITING_MAX + 1))
+    network.wait(1_000)
+    assert len(network.simulation.expected.pending[B]) == WAITING_MAX
+    network.wait(2_000)
+    assert not network.simulation.expected.pending[B]
+
+
+def test_only_printed_groups_excuse_hosts_and_only_until_they_are_joined() -> None:
+    network = joined()
+    forget(network, B, C)
     a, b, c, d = network.world.hosts
-    exempt = [network.simulation.may_be_separated(*pair) for pair in ((a, b), (c, d), (b, c), (a, d))]
-    assert exempt == [False, False, True, True]
+    separations = network.simulation.separations
+    assert [separations.may_be_apart(*pair) for pair in ((a, b), (c, d), (b, c), (a, d))] == [False, False, True, True]
+    network.perform(ConnectTo(D, A))
+    network.wait(20_000)
+    assert not separations
 
 
 def test_simulator_reports_groups_that_merge() -> None:
     network = separate(joined())
-    with patch.object(dial_planner, "find_separation", lambda *_: Separation()), pytest.raises(Violation, match="I36"):
+    with patch.object(OperatorSplits, "separation", lambda *_: Separation()), pytest.raises(Violation, match="I36"):
         restart(network, D)
 
 
-def test_simulator_reports_hosts_that_a_retired_server_parts() -> None:
-    network = without_server((B,), with_reset=True)
-    with patch.object(dial_planner, "find_separation", lambda *_: Separation(separated=frozenset((peer_name(C),)))):
-        restart(network, B)
-        with pytest.raises(Violation, match="I37"):
-            network.wait(60_000)
+def test_simulator_reports_a_separation_that_no_command_has_printed() -> None:
+    network = joined(STAR[:2])
+    with patch("core.mesh.connections.operator_splits.separation_notes", lambda *_: ""):
+        forget(network, B, A)
+    restart_all(network)
+    with pytest.raises(Violation, match="I36: a and b do not reconnect"):
+        network.wait(90_000)

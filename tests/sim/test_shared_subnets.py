@@ -170,8 +170,8 @@ def test_only_an_address_at_which_an_unreachable_peer_has_authenticated_is_diall
     assert dials(network, ANN, FAR) == dials(network, FAR, ANN) == []
 
 
-@pytest.mark.parametrize("action", [RemovePeers(ANN, (BOB,), False), Revoke(ANN, BOB), None], ids=str)
-def test_removed_revoked_or_forgotten_peer_is_no_longer_dialled(action: Action | None) -> None:
+@pytest.mark.parametrize("action", [RemovePeers(ANN, (BOB,), False), Revoke(ANN, BOB)], ids=str)
+def test_removed_or_revoked_peer_is_no_longer_dialled(action: Action) -> None:
     network = network_of(HOME, host_keys=True, core=(VPS,))
     network.wait(30_000)
     network.perform(Lock(VPS))
@@ -179,15 +179,12 @@ def test_removed_revoked_or_forgotten_peer_is_no_longer_dialled(action: Action |
     network.perform(CutPower(BOB))
     network.wait(120_000)
     assert dials(network, ANN, BOB)
-    if action is None:
-        network.simulation.operate(network.world.hosts[ANN], Forget((address_of(BOB),)))
-    else:
-        assert network.perform(action) == [True]
+    assert network.perform(action) == [True]
     network.wait(10_000)
     network.clear_history()
     network.wait(120_000)
     assert dials(network, ANN, BOB) == []
-    assert action is None or not list(replica_of(network, ANN).facts.of(peer_name(ANN), SubnetPeerRecord))
+    assert not list(replica_of(network, ANN).facts.of(peer_name(ANN), SubnetPeerRecord))
 
 
 def test_peer_that_was_reset_is_no_longer_dialled() -> None:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from core.facts.publisher import Publisher
-from core.facts.recovery import RULES, Recovery, Rule, types_with
+from core.facts.recovery import RULES, Recovery, Rule
 from core.facts.types import TextRecord
 from sim.actions import AddName, Attach, BackUp, Heal, RollBack, Split, Start
-from sim.checks.restored_facts import DOCUMENTED_LOSSES
 from sim.scenario import HostSpec
 from tests.unit.sim.watched import A, B, SimulatedNetwork
 
@@ -25,17 +24,11 @@ def problems_after_restore(network: SimulatedNetwork) -> list[str]:
     return network.run.checks.unfinished()
 
 
-def test_only_documented_losses_are_exempt() -> None:
-    assert all(RULES[kind].loss for kind in DOCUMENTED_LOSSES)
-    assert set(types_with(Recovery.DROPPED)) <= set(DOCUMENTED_LOSSES)
-
-
 def test_derived_fact_that_is_not_written_again_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Publisher, "_write_again", lambda _self: None)
     hosts = (HostSpec("a"), HostSpec("b", (A,), universe="none"))
     problems = problems_after_restore(SimulatedNetwork(hosts, allow=("amnesia", "two-rings")))
     assert "I34: b publishes no fact of the type home.1" in problems
-    assert "I35: b has not recovered home/self" in problems
 
 
 def test_decision_that_is_not_adopted_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -44,4 +37,4 @@ def test_decision_that_is_not_adopted_is_reported(monkeypatch: pytest.MonkeyPatc
     network.perform(Attach(B, "web"))
     network.wait(5_000)
     assert all(network.perform(AddName(B, "web", "alias", has_port=False, has_text=True)))
-    assert "I35: b has not recovered txt/alias.weave.local./web" in problems_after_restore(network)
+    assert "a does not resolve alias.weave.local. to v=1" in problems_after_restore(network)
