@@ -241,6 +241,15 @@ def test_groups_stay_apart_when_the_writer_of_the_sides_is_purged() -> None:
     assert restart_all(network) == "a e | c d"
 
 
+def test_hosts_without_discovery_separate_too() -> None:
+    network = joined()
+    for host in (A, B, C, D):
+        reconfigure(network, host, discovery=False)
+    network.wait(40_000)
+    assert "  a, b\n  c, d\n" in forget(network, B, C)
+    assert restart_all(network) == "a b | c d"
+
+
 def test_separated_group_splits_again() -> None:
     network = separate(joined())
     assert "  a, b\n  c\n  d\n" in forget(network, D, C)
@@ -300,7 +309,10 @@ def test_only_printed_groups_excuse_hosts_and_only_until_they_are_joined() -> No
 
 def test_simulator_reports_groups_that_merge() -> None:
     network = separate(joined())
-    with patch.object(OperatorSplits, "separation", lambda *_: Separation()), pytest.raises(Violation, match="I36"):
+    with (
+        patch.object(OperatorSplits, "separation", lambda *_, **__: Separation()),
+        pytest.raises(Violation, match="I36"),
+    ):
         restart(network, D)
 
 

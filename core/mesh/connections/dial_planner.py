@@ -87,7 +87,7 @@ class DialPlanner:
             self._splits.convert_earlier_commands()
             if self.has_synchronised:
                 self._splits.update(self._targets.named_peers)
-        separation = self._splits.separation(sessions.links)
+        separation = self._splits.separation(sessions.links, is_starting=not self.has_synchronised)
         self._release_links(separation.separated)
         if context.config.discovery:
             self._remembered = self._addresses.update(separation.separated)

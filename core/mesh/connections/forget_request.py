@@ -7,13 +7,13 @@ has moved, repeating `weave forget OLD` must not remove the new address.
 from __future__ import annotations
 
 import shlex
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
-from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.sides import Sides
 from core.types import PeerName, host_port_of
 
@@ -67,23 +67,31 @@ def unmatched_notes(
     return "".join(notes)
 
 
-def unreachable_note(labels: PeerLabels, peer: PeerName) -> str:
+def unreachable_note(facts: FactIndex, peer: PeerName) -> str:
     """Return the line for a forgotten member that is down."""
+    (name,) = _labels(facts, (peer,))
     return (
-        f"{labels.of(peer)} is unreachable and remains a member, so this host still tries its last address; "
-        f"if it is gone for good, run: weave rmpeer {labels.typed((peer,))}\n"
+        f"{name} is unreachable and remains a member, so this host still tries its last address; "
+        f"if it is gone for good, run: weave rmpeer {shlex.quote(name)}\n"
     )
 
 
-def separation_notes(labels: PeerLabels, sides: Sides, targets: Sequence[str]) -> str:
+def separation_notes(facts: FactIndex, sides: Sides, targets: Sequence[str]) -> str:
     """Return the lines that report a decision. `targets` are the arguments whose peers are now on another side."""
     if not targets:
         return NOT_SEPARATED
-    groups = "".join(f"  {labels.listed(sorted(side, key=labels.of))}\n" for side in sides)
+    groups = "".join(f"  {', '.join(_labels(facts, sorted(side)))}\n" for side in sides)
     return (
         f"these groups are now separated, and will not reconnect once their connections close:\n{groups}"
         f"to undo this, run: weave connect {shlex.join(targets)}\n"
     )
+
+
+def _labels(facts: FactIndex, peers: Iterable[PeerName]) -> list[str]:
+    """Return sorted names that commands accept: the nickname if it is unique, and otherwise the peer name."""
+    nicknames = {peer: record.nickname for peer, _, record in facts.all(PeerRecord) if record.nickname}
+    uses = Counter(nicknames.values())
+    return sorted(nicknames[peer] if uses[nicknames.get(peer, "")] == 1 else peer for peer in peers)
 
 
 def _names_of(peer: PeerName, facts: FactIndex) -> tuple[str, ...]:

@@ -16,7 +16,6 @@ from dataclasses import dataclass, replace
 from core.context import Context
 from core.facts.keys import forgotten_key, home_key
 from core.facts.types import HomeRecord, put
-from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.earlier_splits import EarlierSplits
 from core.mesh.connections.forget_request import NO_ROOM, ForgetResult, separation_notes
 from core.mesh.connections.sides import (
@@ -74,10 +73,13 @@ class OperatorSplits:
         self._earlier = EarlierSplits(context, self._stored)
         self._waiting: deque[_Command] = deque()
 
-    def separation(self, neighbours: Iterable[PeerName]) -> Separation:
-        """Return whom this host must not dial, given the peers with a session. O(1) if nothing was ever forgotten."""
+    def separation(self, neighbours: Iterable[PeerName], *, is_starting: bool) -> Separation:
+        """Return whom this host must not dial. O(1) if nothing was ever forgotten.
+
+        `neighbours` are the peers with a session. While it `is_starting`, this host cannot tell who has a relay.
+        """
         separated = separated_from(self._context.me, self._stored.get(), self._context.network.reached)
-        return Separation(self._forgotten_peers(neighbours), separated)
+        return Separation(self._forgotten_peers(neighbours, is_starting=is_starting), separated)
 
     def forgotten(self, request: RequestId, result: ForgetResult) -> None:
         """Respond to `weave forget`, at once if it has removed no connected target."""
@@ -112,12 +114,12 @@ class OperatorSplits:
             if after != sides:
                 self._stored.replace(after)
 
-    def _forgotten_peers(self, neighbours: Iterable[PeerName]) -> Peers:
+    def _forgotten_peers(self, neighbours: Iterable[PeerName], *, is_starting: bool) -> Peers:
         """A former target may be this host's only link, so holding that link is no reason not to dial it."""
         context, me = self._context, self._context.me
         commands = {pair: record for pair, record in forgotten_pairs(context.facts).items() if me in pair}
-        if not commands:
-            return frozenset()
+        if is_starting or not commands:
+            return union(map(frozenset, commands)) - {me}
         _, links = read_graphs(context.facts)
         relayed, reached = reached_through(links, me, neighbours), context.network.reached
         ends = ((relayed if record.separates else reached).intersection(pair) for pair, record in commands.items())
@@ -146,7 +148,7 @@ class OperatorSplits:
             return
         records = forgotten_pairs(context.facts)
         parting = [records[pair].target for pair in command.pairs if pair in records and are_apart(pair, sides)]
-        context.answer(command.request, command.notes + separation_notes(PeerLabels(context), sides, parting))
+        context.answer(command.request, command.notes + separation_notes(context.facts, sides, parting))
 
     def _sides_after(self, command: _Command) -> Sides:
         """Divide the connected hosts again if the command parts any. Sides that are already out of reach remain."""

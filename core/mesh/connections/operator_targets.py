@@ -13,7 +13,6 @@ from core.config import TARGETS_MAX
 from core.context import Context
 from core.facts.keys import forgotten_key, link_key, read_forgotten_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, TargetRecord, gone, put
-from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.configured_targets import changes_to_name
 from core.mesh.connections.forget_request import ForgetResult, unmatched_notes, unreachable_note
 from core.mesh.connections.peer_locations import parse_address
@@ -79,8 +78,9 @@ class OperatorTargets:
         for target, peer in peers.items():
             if peer is None or peer in unaffected:
                 continue
-            if not self._is_up(peer):
-                notes += unreachable_note(PeerLabels(context), peer) if peer in searched else ""
+            is_connected = self._is_up(peer) if target in were_named else context.network.reachable(peer)
+            if not is_connected:
+                notes += unreachable_note(context.facts, peer) if peer in searched else ""
             elif self._may_be_at(peer, target):
                 record = self._record(peer, target, was_named=target in were_named)
                 if record.separates:

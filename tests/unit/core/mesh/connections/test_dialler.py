@@ -21,7 +21,6 @@ from core.mesh.connections.dialler import (
     STALE_MS,
     WAIT_MIN_MS,
 )
-from core.mesh.connections.operator_splits import DECIDE, DECIDE_MS
 from core.protocol.messages import Deltas, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
@@ -305,17 +304,6 @@ def test_all_peers_behind_a_lost_connection_are_dialled() -> None:
     host = host_between_two_networks()
     host.link_down(1)
     assert dialled_in_an_hour(host) == {PEER_ADDRESS, f"{PEER_ADDRESS}:6783", "10.0.0.11:6783"}
-
-
-def test_peers_behind_a_forgotten_target_are_not_dialled_after_a_disconnect() -> None:
-    for changes in ({}, {"discovery": False}):
-        host = host_between_two_networks(**changes)
-        host.happens(CommandReceived(RequestId(1), Forget((PEER_ADDRESS,))))
-        host.advance(DECIDE_MS)
-        host.fire_timer(DECIDE)
-        assert HIGH in host.replica.mesh.sessions.links, "established connections are kept"
-        host.link_down(1)
-        assert dialled_in_an_hour(host) == set()
 
 
 def test_connect_after_forget_restores_dialling_and_discovery() -> None:
