@@ -1,7 +1,7 @@
 """Checks the simulator's invariant I44: a command that is acknowledged has taken effect on its host.
 
 Another command may undo it before the response is sent, so the effect must only have been there at some moment in
-between. I6, I26 and I29 check the commands for DNS names, networks, policies and services.
+between. I6, I26, I29 and I38 check the commands for DNS names, networks, policies, services and labels.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from core.facts.types import AccessRecord, HomeRecord, HostKeyRecord, Invitation
 from core.kernel.objects import ContainerAddress, ContainerVeth
 from core.kernel.plan import EXPOSED
 from core.membership.lock.saved_state import CANCELLED, REVOKED
-from core.policy.workloads import workload_of
 from core.replica import Replica
 from core.types import PeerName, RequestId
 from sim import actions
@@ -108,11 +107,6 @@ def _is_released(subject: _Subject, command: events.Free) -> bool:
     )
 
 
-def _is_labelled(subject: _Subject, command: events.SetWorkload) -> bool:
-    record = workload_of(subject.replica.facts, subject.host.config.peer, command.container)
-    return record is not None and record.labels == command.labels
-
-
 def _has_targets(subject: _Subject, command: events.Connect) -> bool:
     targets = subject.replica.mesh.dialler.named()
     are_others_gone = (
@@ -177,7 +171,6 @@ HAS_TAKEN_EFFECT: dict[type, Callable[[_Subject, Any], bool]] = {
     events.AttachRequested: _is_attached,
     events.DetachRequested: _is_detached,
     events.Free: _is_released,
-    events.SetWorkload: _is_labelled,
     events.Connect: _has_targets,
     events.Forget: _lacks_targets,
     events.Leave: _has_left,

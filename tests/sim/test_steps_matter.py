@@ -62,7 +62,7 @@ CASES = (
     Case((WEB, DB, do.ApplyPolicy(A, 1, 0), do.RemovePolicy(A, 1))),
     Case((WEB, DB, do.ApplyPolicyYaml(A, POLICY))),
     Case((WEB, DB, do.ApplyPolicyYaml(A, POLICY), do.RemoveNamedPolicy(A, "a"))),
-    Case((WEB, DB, do.ApplyPolicy(A, 1, 0), do.LabelContainer(A, "web", "app=a"))),
+    Case((WEB, DB, do.ApplyPolicy(A, 1, 1), do.LabelContainer(A, "web", "app=a"))),
     Case((WEB, do.LabelPod(A, "web", "app=a")), {"cluster": True, "ring": "consensus"}),
     Case((WEB, do.Export(A, 1))),
     Case((WEB, do.Attach(A, "db"), do.Export(A, 1, "web"), do.BindService(A, 1, "db"))),
