@@ -69,6 +69,7 @@ def test_replacing_the_server_with_a_token_from_the_home(is_finished: bool) -> N
     replace_targets(network, B, C)
     if is_finished:
         retire(network, A)
+        replace_targets(network, C)
     assert restart_all(network) == ("b c" if is_finished else "a b c")
 
 

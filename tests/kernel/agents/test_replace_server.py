@@ -55,7 +55,7 @@ def test_new_server_joins_when_the_issuer_of_its_invitation_connects_to_it() -> 
             weave(lab, home, "forget", lab.address(OLD, home))
             weave(lab, home, "connect", lab.address(NEW, home))
             await_connections(lab, NEW, count)
-        weave(lab, NEW, "forget", weave(lab, NEW, "status", "targets"))
+        weave(lab, NEW, "connect", "--replace")
 
         weave(lab, NEW, "upgrade", "--force")
         assert weave(lab, NEW, "status", "targets") == ""
