@@ -378,7 +378,6 @@ class Checks:
             problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
-        problems.extend(transports.unfinished(self._simulation, replicas))
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._ephemeral.unfinished(replicas))
         problems.extend(self._purge.unfinished(replicas))
@@ -402,6 +401,7 @@ class Checks:
             problems
             or self._reachability.unreachable()
             or list(islice(traffic.unfinished(self._simulation, replicas), 1))
+            or list(transports.unfinished(self._simulation, replicas))
         )
 
     def check_final_state(self) -> None:
