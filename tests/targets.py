@@ -78,6 +78,7 @@ TARGETS = {
         "tests/sim/test_separation.py",
         "tests/sim/test_shared_subnets.py",
         "tests/sim/test_stalled_neighbours.py",
+        "tests/sim/test_staying_together.py",
         "tests/sim/test_takeover_votes.py",
         "tests/unit/adapters/shared/launch/test_decide_table.py",
         "tests/unit/core/persistence/test_pending_writes.py",
@@ -105,6 +106,7 @@ TARGETS = {
         "tests/docker/test_saved_config.py::test_upgrade_of_a_0_6_0",
         "tests/kernel/agents/test_lock.py::test_a_host_of_an_earlier_release",
         "tests/kernel/agents/test_upgrade_from_release.py::test_a_small_map_of_flows",
+        "tests/sim/test_separation_upgrade.py",
         # Migration from Weave Net, which needs a second Kubernetes cluster.
         "tests/docker/test_import.py",
         "tests/docker/test_live_import.py",
@@ -144,6 +146,7 @@ TARGETS = {
         "tests/sim/test_seeds.py",
         "tests/sim/test_shrink.py",
         "tests/sim/test_soak.py",
+        "tests/sim/test_steps_matter.py",
         "tests/sim/test_sparse_graph.py",
         "tests/sim/test_timeline.py",
         "tests/sim/test_tutorial.py",
