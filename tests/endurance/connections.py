@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 from tests.chaos.probes import Namespace
 
@@ -25,8 +25,7 @@ class Route:
         """Connect, exchange a request and a response, and yield the client's and the server's end."""
         with self._client.open_socket(socket.SOCK_STREAM) as client:
             client.connect(self._address)
-            with self._listener.accept()[0] as server:
-                server.settimeout(client.gettimeout())
+            with self._accept(client) as server:
                 exchange(client, server)
                 yield client, server
 
@@ -34,6 +33,21 @@ class Route:
         """Make a short connection."""
         with self.connection():
             return
+
+    def _accept(self, client: socket.socket) -> socket.socket:
+        """Return the server's end of this client's connection. If that was lost, waiting for it times out.
+
+        A health check resets its connection before the handshake ends, but on a busy machine it can be too late.
+        """
+        greeting = repr(client.getsockname()).encode()
+        client.sendall(greeting)
+        while True:
+            server = self._listener.accept()[0]
+            server.settimeout(client.gettimeout())
+            with suppress(ConnectionResetError):
+                if server.recv(len(greeting)) == greeting:
+                    return server
+            server.close()
 
 
 def exchange(first: socket.socket, second: socket.socket) -> None:
