@@ -6,6 +6,7 @@ Random projects, networks and states pass through two replicas, and from their e
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -122,9 +123,10 @@ def responses(host: ConnectedHost) -> Iterator[tuple[str, str, set[str] | None]]
     for key, querier in queriers.items():
         local.add(key, querier)
     resolver = Resolver(table, None, None, SimpleNamespace(local=local))
+    upstream = SimpleNamespace(outcomes=Counter())
     for client, querier in queriers.items():
         # Without servers, a query that the relay would forward fails.
-        relay = SimpleNamespace(querier=querier, is_removed=False, servers=(), upstream=None)
+        relay = SimpleNamespace(querier=querier, is_removed=False, servers=(), upstream=upstream)
         for name, query in QUERIES.items():
             result = result_of(resolver.answer_or_relay(relay, query, FakeClient()))
             addresses = None if result == "SERVFAIL" else set(result.split()) - {"NXDOMAIN"}
