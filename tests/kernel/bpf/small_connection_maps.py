@@ -11,15 +11,16 @@ import pytest
 from datapath.bpf import flow_capacity
 
 CAPACITY = 1_024
-CPUS_MAX = 2
-"""Each CPU that uses an LRU map reserves up to 128 of its entries."""
 
 
 @contextmanager
 def small_connection_maps() -> Iterator[None]:
-    """Give newly loaded programs maps of `CAPACITY`, and limit this thread and new ones to `CPUS_MAX`."""
+    """Give newly loaded programs maps of `CAPACITY`, and pin this thread and new ones to one CPU.
+
+    Each CPU reserves up to 128 entries of an LRU map, and other CPUs do not evict those that it has just written.
+    """
     cpus = os.sched_getaffinity(0)
-    os.sched_setaffinity(0, sorted(cpus)[:CPUS_MAX])
+    os.sched_setaffinity(0, [max(cpus)])
     try:
         with pytest.MonkeyPatch.context() as monkeypatch:
             monkeypatch.setattr(flow_capacity, "of_this_host", lambda _: CAPACITY)
