@@ -24,18 +24,23 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
         if link is None or not (host.config.datapath and other.config.datapath):
             continue
         best = _best_transport(simulation, host, other)
+        if best is None:
+            continue
         if link.transport not in TRANSPORTS[: TRANSPORTS.index(best) + 1]:
             yield f"I43: {host.name} reaches {other.name} by {link.transport or 'no transport'}, although {best} works"
         elif best == FASTDP and _is_routed_in_userspace(simulation, host, other):
             yield f"I43: the kernel of {host.name} does not use {FASTDP} for {other.name}, although that works"
 
 
-def _best_transport(simulation: Simulation, one: Host, other: Host) -> str:
+def _best_transport(simulation: Simulation, one: Host, other: Host) -> str | None:
+    """Return None if firewalls block every transport, so that the hosts need a relay."""
     network = simulation.world.network
     directions = ((one.index, other.index), (other.index, one.index))
     if _can_use_vxlan(simulation, one, other) and all(network.carries(*ends, FASTDP) for ends in directions):
         return FASTDP
-    return SLEEVE if all(network.carries(*ends, SLEEVE) for ends in directions) else STREAM
+    if all(network.carries(*ends, SLEEVE) for ends in directions):
+        return SLEEVE
+    return STREAM if all(network.carries(*ends, STREAM) for ends in directions) else None
 
 
 def _can_use_vxlan(simulation: Simulation, one: Host, other: Host) -> bool:
