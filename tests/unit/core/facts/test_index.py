@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import pickle
-
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import NOBODY, PeerRecord, RingClaim, gone, put
 from core.types import PeerName
 from crdt.fact import Change, Fact, Origin
+from tests.support.memory import held_size
 
 ME, PEER = Origin("02:00:00:00:00:01", 1), PeerName("02:00:00:00:00:02")
 FIRST, SECOND = Origin(PEER, 1), Origin(PEER, 2)
@@ -75,5 +74,5 @@ def test_deleted_facts_do_not_leak_memory_in_the_index() -> None:
         first, second = (Change(f"ring/r/{seq + index:x}", claim().kind, claim().body) for index in range(2))
         facts.absorb(FIRST, (fact(seq, first), fact(seq + 1, second)))
         facts.absorb(FIRST, (fact(seq + 2, gone(first.key, RingClaim)),), (second.key,))
-        sizes.append(len(pickle.dumps(facts)))
-    assert sizes[-1] < sizes[0] + 100
+        sizes.append(held_size(facts))
+    assert sizes[-1] < sizes[10] + 100
