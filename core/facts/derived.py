@@ -60,6 +60,10 @@ class Memo(Generic[P, T]):
         """Return whether something that the function has read has changed since."""
         return not self.reads.items() <= self._inputs.versions.items()
 
+    def forget(self) -> None:
+        """Make the next call compute its result."""
+        self.arguments = self._last_arguments = None
+
     def _compute(self, *args: P.args, **kwargs: P.kwargs) -> None:
         inputs = self._inputs
         reads: dict[object, int] = {}

@@ -9,7 +9,8 @@ I2  No address is allocated to two containers, or configured on two interfaces. 
     host was declared dead or allocates from another ring, every host reports the conflict.
 I3  The ranges of a ring cover its universe, and each host allocates only from its own. There is one ring, or all hosts
     report that they were launched with different settings. No host allocates inside a narrower subnet silently.
-I4  Hosts with equal digests hold equal facts, and compute equal views and equal desired kernel state.
+I4  Hosts with equal digests hold equal facts, and compute equal views and equal desired kernel state. Every
+    memo and index equals a fresh value.
 I5  No frame passes an unconfigured interface, arrives twice or loops.
 I6  DNS servers resolve the records of reachable hosts. Of the others, they keep only the services that their own host
     has placed there.
@@ -63,7 +64,7 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in `address_requests`, I32 in
 `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I36 in `separation`, I38 in `forbidden_traffic`, I39 in
 `service_availability`, I40 in `lost_hosts`, I41 and I42 in `notifications`, I43 in `transports`, I44 in
-`acknowledgements`, and the others here, in `rings` and in `replicas`.
+`acknowledgements`, and the others here, in `rings`, in `replicas` and in `derived_state`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -110,6 +111,7 @@ from sim.checks.availability import REPAIR_US, AvailabilityChecks
 from sim.checks.cluster import ClusterChecks
 from sim.checks.connectivity import ConnectivityChecks
 from sim.checks.deadlines import Conditions, DeadlineChecks
+from sim.checks.derived_state import DerivedStateChecks
 from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.forbidden_traffic import ForbiddenTrafficChecks
@@ -145,6 +147,7 @@ class Checks:
         self._reachability = ReachabilityChecks(simulation)
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
+        self._derived_state = DerivedStateChecks()
         self._foreign_addresses = ForeignAddressChecks()
         self._nested_subnets = NestedSubnetChecks()
         self._mobility = MobilityChecks(simulation)
@@ -272,6 +275,7 @@ class Checks:
 
         Effects are checked when they are executed.
         """
+        self._derived_state.applied(host)
         self._separation.applied(host, event)
         self._acknowledgements.applied(host, event)
         self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
@@ -415,6 +419,7 @@ class Checks:
             host = self._world.hosts[index]
             replica = host.replica
             assert isinstance(replica, Replica), "all members are up at the end"
+            self._derived_state.check(host, replica)
             for user in self._expected.users[host.index].values():
                 if user.name == EXPOSED[0] and (Relaunch, index) in self._simulation.applied_us:
                     # Another range withdraws the exposed addresses (`core.attach.changed_range`).
