@@ -11,7 +11,6 @@ from core.component import Component
 from core.context import Context
 from core.events import ContainerGone, KernelDumped
 from core.facts.keys import attachment_key, retired_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord, RetiredRecord
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.plan import EXPOSED
@@ -40,7 +39,7 @@ class StaleExposure(Component):
         """
         if self._was_removed is None and self._context.in_sync:
             has_new_removal = any(record not in self._earlier_removals for record in self._removals())
-            self._was_removed = has_new_removal or self._context.me in removed_peers(self._context)
+            self._was_removed = has_new_removal or self._context.me in self._context.removed_peers()
             self._decide()
 
     def kernel_dumped(self, event: KernelDumped) -> None:

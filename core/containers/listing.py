@@ -21,7 +21,6 @@ from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE, DOCKER_NETWORK
 from core.effects import ListContainers
 from core.events import ListingRequested
 from core.facts.keys import labels_key, read_labels_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import ContainerRecord, LabelsRecord
 from core.ordered_set import OrderedSet
 from core.types import PeerName, cidr_of
@@ -119,7 +118,7 @@ class Listing(Component):
         if not self._zone.has_caught_up:
             return False
         absent = [peer for peer in self._entries if not self._zone.is_present(peer)]
-        removed = removed_peers(self._context) if absent else {}
+        removed = self._context.removed_peers() if absent else {}
         return self._has_waited or all(peer in removed for peer in absent)
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from core.containers.declared import hosts_by_name, placed_pairs, project_records
 from core.context import Context
-from core.facts.removed_peers import removed_peers
 from core.facts.types import LinkRecord, PeerRecord, ProjectRecord, RetiredRecord
 from core.types import PeerName
 
@@ -41,7 +40,7 @@ class PlacedNames:
 
     def _read(self) -> frozenset[tuple[PeerName, str, str]]:
         context, facts = self._context, self._context.facts
-        gone = (*removed_peers(context), *context.excluded)
+        gone = (*context.removed_peers(), *context.excluded)
         members = [peer for peer in facts.peers() if peer not in gone]
         placed = []
         for project, records in project_records(facts, frozenset(members)).items():

@@ -18,9 +18,7 @@ from core.dns.placed_names import PlacedNames
 from core.dns.records import EXPORTED, Record, is_in_network, network_key, zone_key
 from core.facts.causes import Cause
 from core.facts.keys import read_workload_key, workload_key
-from core.facts.removed_peers import removed_peers
-from core.facts.types import LinkRecord, NameRecord, RetiredRecord, WorkloadRecord
-from core.ordered_set import OrderedSet
+from core.facts.types import NameRecord, WorkloadRecord
 from core.types import PeerName
 
 PROJECT_LABEL = f"{COMPOSE_PROJECT}="
@@ -43,11 +41,9 @@ class RecordOwners:
         self._context = context
         self._index = ContainerIndex(context.facts)
         self._workload_keys = context.facts.watch_keys((WorkloadRecord,))
-        self._removers = context.facts.watch(RetiredRecord)
-        self._linkers = context.facts.watch(LinkRecord)
         self._reserved: Claims = {}
         self._needed: Claims = {}
-        self._removed: OrderedSet[PeerName] = removed_peers(context)
+        self._removed = context.removed_peers()
 
     def refresh(self, records: Mapping[PeerName, Mapping[str, Record]]) -> list[str]:
         """Process changed facts; return the names whose answers may have changed. `records` are those of all hosts."""
@@ -64,12 +60,9 @@ class RecordOwners:
                 names.append(name)
         for peer, changed in holders.items():
             names += (zone_key(record) for record in records.get(peer, {}).values() if record.container in changed)
-        # A removed host that returns publishes its links again.
-        if self._removers or any(peer in self._removed for peer in self._linkers):
-            self._removed = removed_peers(self._context)
+        if (removed := self._context.removed_peers()) is not self._removed:
+            self._removed = removed
             names += (*self._reserved, *self._needed)
-        self._removers.clear()
-        self._linkers.clear()
         return names
 
     def of(self, peer: PeerName, record: NameRecord) -> Owner:

@@ -13,6 +13,7 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 
+from core.facts.inputs import Inputs
 from core.facts.keys import purged_key, retired_key
 from core.facts.types import NAMES, PurgedRecord, RetiredRecord, parse, put
 from core.types import PeerName
@@ -34,7 +35,8 @@ _ENTRY = re.compile(r"^([0-9]{1,19}) ([0-9]{1,19}) (.+)$", re.MULTILINE)
 class PurgeList:
     """The union of all parts that this host has seen."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, inputs: Inputs) -> None:
+        self._inputs = inputs
         self._positions: dict[str, Position] = {}
         for origin in store.origins():
             stream = store.stream(origin)
@@ -42,11 +44,12 @@ class PurgeList:
             self.add(stream.since(0))
 
     def __bool__(self) -> bool:
+        self._inputs.read(self)
         return bool(self._positions)
 
     def copy(self) -> PurgeList:
-        """Return a list with the same entries."""
-        other = PurgeList(Store())
+        """Return a list with the same entries, for a snapshot."""
+        other = PurgeList(Store(), Inputs(is_fixed=True))
         other._positions = self._positions.copy()
         return other
 
@@ -56,16 +59,18 @@ class PurgeList:
         for peer, position in entries_in(facts):
             if not self.covers(peer, position):
                 self._positions[peer] = position
+                self._inputs.change(self)
                 advanced.append(peer)
         return advanced
 
     def get(self, peer: str) -> Position | None:
         """Return up to which position a peer was purged; None if it never was."""
+        self._inputs.read(self)
         return self._positions.get(peer)
 
     def covers(self, peer: str, position: Position) -> bool:
         """Return whether a peer's streams up to a position were purged."""
-        last = self._positions.get(peer)
+        last = self.get(peer)
         return last is not None and position <= last
 
 

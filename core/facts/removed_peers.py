@@ -1,19 +1,18 @@
-"""Tracks the peers whose addresses were taken over (`weave rmpeer`), and detects when they come back.
+"""Writes and reads the records of peers whose addresses were taken over (`weave rmpeer`).
 
-Each peer publishes a numbered log of records, its stream. A takeover writes a `RetiredRecord`, which holds the last
-known position in the removed peer's stream. The peer counts as removed until it publishes a record beyond that
-position. A removed peer owns no address ranges and holds no leases.
+A removed peer owns no address ranges and holds no leases. `core.facts.stream_positions` decides who counts as removed.
 """
 
 from __future__ import annotations
 
 from core.context import Context
-from core.facts.keys import home_key, read_retired_key, retired_key
+from core.facts.keys import home_key, retired_key
 from core.facts.purge_list import Position as Position
+from core.facts.stream_positions import last_position
 from core.facts.types import HomeRecord, RetiredRecord, SeedAccepted, put
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-from crdt.fact import Change, Origin
+from crdt.fact import Change
 
 
 def retire(context: Context, peer: PeerName, missing: tuple[str, ...]) -> Change:
@@ -24,32 +23,12 @@ def retire(context: Context, peer: PeerName, missing: tuple[str, ...]) -> Change
 
 def position(context: Context, peer: PeerName) -> Position:
     """Return the last known position in a peer's stream; zeros for an unknown peer."""
-    incarnation = context.facts.incarnation(peer)
-    if incarnation is None:
-        return (0, 0)
-    head = context.store.head(Origin(peer, incarnation))
-    return (incarnation, 0 if head is None else head.seq)
-
-
-def removed_peers(context: Context) -> OrderedSet[PeerName]:
-    """Return the peers that were removed and have written nothing since; the addresses they used are free.
-
-    A peer that has written more than its remover knew is alive, or was at the removal, so it counts like any other.
-    Purged peers are left out, because they have no facts (`Context.is_purged`), unless this host is one.
-    """
-    removed: OrderedSet[PeerName] = OrderedSet()
-    if context.purged and context.purged.covers(context.me, position(context, context.me)):
-        removed.add(context.me)
-    for _, key, record in context.facts.all(RetiredRecord):
-        peer = read_retired_key(key)
-        if position(context, peer) <= (record.incarnation, record.seq):
-            removed.add(peer)
-    return removed
+    return last_position(context.facts, context.store, peer)
 
 
 def departed_peers(context: Context) -> OrderedSet[PeerName]:
     """Return the unreachable peers that were removed or have left (`weave reset`), and are not purged yet. O(peers)."""
-    facts, removed = context.facts, removed_peers(context)
+    facts, removed = context.facts, context.removed_peers()
     return OrderedSet(
         peer
         for peer in facts.peers()

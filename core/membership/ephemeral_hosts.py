@@ -14,7 +14,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.priorities import Priority
-from core.facts.removed_peers import Position, position, removed_peers
+from core.facts.removed_peers import Position, position
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
@@ -217,7 +217,7 @@ class EphemeralHosts(Component):
 
     def _members(self) -> list[PeerName]:
         """Return this host, and the known peers that were not removed."""
-        removed = removed_peers(self._context)
+        removed = self._context.removed_peers()
         return [peer for peer in self._context.facts.peers() if peer == self._context.me or peer not in removed]
 
     def _absent_permanent(self) -> list[PeerName]:

@@ -23,7 +23,7 @@ from core.facts.purge_list import (
     is_archive,
     parts_for,
 )
-from core.facts.removed_peers import is_obsolete, position, removed_peers
+from core.facts.removed_peers import is_obsolete, position
 from core.facts.types import ForgottenRecord, HomeRecord, PeerRecord, PurgedRecord, RetiredRecord, gone, put
 from core.formats.versions import version_numbers
 from core.ipam.allocation.allocator import Allocator
@@ -116,7 +116,7 @@ class Purge(Component):
     def _departed(self) -> dict[PeerName, Position]:
         """Return the unreachable peers that have left or were removed, with the last position that is known of each."""
         context = self._context
-        peers = (*filter(self._has_left, context.facts.peers()), *removed_peers(context))
+        peers = (*filter(self._has_left, context.facts.peers()), *context.removed_peers())
         last = {peer: position(context, peer) for peer in peers}
         for _, key, record in context.facts.all(RetiredRecord):
             if (peer := read_retired_key(key)) in last:

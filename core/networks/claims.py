@@ -18,7 +18,6 @@ from core.context import Context
 from core.defaults import EXPOSED_HOLDER, NETWORK_PREFIX
 from core.facts.causes import Mark, reason_of
 from core.facts.keys import read_attachment_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord
 from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of, subnet_of
@@ -96,7 +95,7 @@ class Claims:
 
     def _ignored(self) -> Collection[PeerName]:
         context = self._context
-        return OrderedSet(peer for peer in (*removed_peers(context), *context.excluded) if peer != context.me)
+        return OrderedSet(peer for peer in (*context.removed_peers(), *context.excluded) if peer != context.me)
 
     def _is_taken(self, subnet: Subnet, network: str, ignored: Collection[PeerName]) -> bool:
         others = [claim for claim in self._by_subnet.get(subnet, ()) if claim.network != network]

@@ -90,6 +90,7 @@ class PendingWrites(Component):
         context.saved = commit.own
         if commit.own is not None:
             result = context.store.join(commit.own)
+            context.facts.inputs.change(context.me)
             is_present = commit.own.origin == self.own.origin
             assert isinstance(result, Joined | Stale) or not is_present, f"we contradict ourselves: {result}"
             context.drop_purged(context.purged.add(commit.own.facts))

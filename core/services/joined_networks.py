@@ -23,7 +23,7 @@ from core.context import Context
 from core.events import AttachRequested, DetachRequested, ExposeOnNetwork, HideFromNetwork, RequestCancelled
 from core.facts.keys import joined_key
 from core.facts.priorities import Priority
-from core.facts.types import AddressRecord, AttachmentRecord, JoinedRecord, RetiredRecord, gone, put
+from core.facts.types import AddressRecord, AttachmentRecord, JoinedRecord, gone, put
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
@@ -172,7 +172,9 @@ class JoinedNetworks(Component):
         if not self.is_in_use:
             return
         state = (
-            context.facts.version(AttachmentRecord, AddressRecord, RetiredRecord),
+            context.facts.version(AttachmentRecord, AddressRecord),
+            context.removed_peers(),
+            context.excluded,
             context.facts.version_of_ours(JoinedRecord),
             self._addresses.is_ready,
             self._attachments.is_changing(EXPOSED),

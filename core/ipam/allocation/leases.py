@@ -15,7 +15,6 @@ from dataclasses import replace
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.keys import address_key, read_address_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import AddressRecord, EphemeralRecord, gone, put
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.ordered_set import OrderedSet
@@ -190,8 +189,6 @@ class RemoteLeases:
         self._by_peer: dict[PeerName, OrderedSet[RemoteLease]] = {}
         self._sorted: list[RemoteLease] = []
         self._version = 0
-        self._removed: tuple[int, OrderedSet[PeerName]] = (-1, OrderedSet())
-        """The removed peers at a revision of the facts."""
         for peer in context.facts.peers():
             self._changed_peers.add(peer)
 
@@ -203,23 +200,19 @@ class RemoteLeases:
 
     def between(self, lo: int, hi: int) -> list[RemoteLease]:
         """Return all pairs of address and peer in `[lo, hi)`, ascending. O(log leases + found)."""
-        return [lease for lease in self._all_between(lo, hi) if not self._is_removed(lease[1])]
+        removed = self._context.removed_peers()
+        return [lease for lease in self._all_between(lo, hi) if lease[1] not in removed]
 
     def doubtful(self, lo: int, hi: int) -> list[Address]:
         """Return the addresses in `[lo, hi)` that removed ephemeral hosts last reported in use, ascending."""
-        facts = self._context.facts
+        facts, removed = self._context.facts, self._context.removed_peers()
         leases = self._all_between(lo, hi) if facts.has(EphemeralRecord) else ()
-        return list({address: None for address, peer in leases if self._is_removed(peer) and is_ephemeral(facts, peer)})
+        return list({address: None for address, peer in leases if peer in removed and is_ephemeral(facts, peer)})
 
     def _all_between(self, lo: int, hi: int) -> list[RemoteLease]:
         self._catch_up()
         start, stop = (bisect_left(self._sorted, (address, "")) for address in (lo, hi))
         return self._sorted[start:stop]
-
-    def _is_removed(self, peer: PeerName) -> bool:
-        if self._removed[0] != self._context.facts.revision:
-            self._removed = (self._context.facts.revision, removed_peers(self._context))
-        return peer in self._removed[1]
 
     def _catch_up(self) -> None:
         if not self._changed_peers:

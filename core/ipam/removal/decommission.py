@@ -12,7 +12,6 @@ from collections.abc import Callable
 from typing import Protocol
 
 from core.context import Context
-from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, gone
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.bootstrap import Bootstrap
@@ -187,7 +186,7 @@ class Decommission:
     def _others(self) -> list[PeerName]:
         """Return all other peers that own anything in our ring, or may do so, and were not removed."""
         membership, me = self._bootstrap.membership, self._context.me
-        absent = {**removed_peers(self._context), me: None, NOBODY: None}
+        absent = {**self._context.removed_peers(), me: None, NOBODY: None}
         known = {**self._space.owners(), **dict.fromkeys(membership.other_members())}
         return [peer for peer in sorted(known) if peer not in absent and not membership.is_on_other_ring(peer)]
 

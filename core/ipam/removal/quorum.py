@@ -16,7 +16,6 @@ from hashlib import blake2b
 
 from core.config import WEAVE_NET
 from core.context import Context
-from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, RingClaim, SeedAccepted
 from core.ordered_set import OrderedSet
 from core.types import PeerName
@@ -33,7 +32,7 @@ def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName,
         known.add(claim.owner)
     for names in dict.fromkeys(vote.value for _, _, vote in facts.all(SeedAccepted)):
         known.add_all(names)
-    absent = {*targets, *removed_peers(context), NOBODY, WEAVE_NET}
+    absent = {*targets, *context.removed_peers(), NOBODY, WEAVE_NET}
     return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent and not context.is_purged(peer))
 
 

@@ -19,7 +19,7 @@ from dataclasses import replace
 from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.keys import node_key, takeover_key
-from core.facts.removed_peers import Position, position, removed_peers, retire
+from core.facts.removed_peers import Position, position, retire
 from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
 from core.ipam.peer_names import PeerLabels
@@ -373,7 +373,7 @@ class Takeover:
         facts, store = self._context.facts, self._context.store
         held = [store.head(origin) for target in record.targets for origin in store.incarnations(target)]
         versions = facts.version(TakeoverRecord, FenceRecord, RingClaim, SeedAccepted)
-        before, self._seen = self._seen, (versions, held, facts.peers(), removed_peers(self._context), self._held())
+        before, self._seen = self._seen, (versions, held, facts.peers(), self._context.removed_peers(), self._held())
         return before != self._seen
 
     def _complete(self, record: TakeoverRecord, group: tuple[str, ...], missing: tuple[PeerName, ...]) -> None:

@@ -15,7 +15,6 @@ from collections.abc import Collection, Iterable
 from core.component import Component
 from core.context import Context
 from core.facts.keys import fence_key, read_fence_key, takeover_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import (
     FenceRecord,
     LinkRecord,
@@ -113,7 +112,7 @@ class TakeoverVotes(Component):
     def _lift_fences(self, active: dict[PeerName, TakeoverRecord]) -> None:
         """Delete the fences whose takeover has completed or was aborted, or whose remover was itself removed."""
         facts, me = self._context.facts, self._context.me
-        absent = removed_peers(self._context)
+        absent = self._context.removed_peers()
         for key, fence in tuple(facts.of(me, FenceRecord)):
             taker, target = PeerName(fence.taker), read_fence_key(key)
             record = active.get(taker)
@@ -149,7 +148,7 @@ def _may_switch(fence: FenceRecord, taker: PeerName, active: dict[PeerName, Take
 
 def takeovers(context: Context) -> dict[PeerName, TakeoverRecord]:
     """Return the takeovers in progress, by remover; those of removed peers do not count."""
-    absent = removed_peers(context)
+    absent = context.removed_peers()
     every = context.facts.all(TakeoverRecord)
     return {peer: record for peer, key, record in every if key == takeover_key() and peer not in absent}
 

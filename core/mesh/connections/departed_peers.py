@@ -13,10 +13,8 @@ from functools import cached_property
 
 from core.context import Context
 from core.facts.keys import home_key, peer_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import HomeRecord, PeerRecord
 from core.mesh.transports.underlay_and_mtu import addresses_of
-from core.ordered_set import OrderedSet
 from core.types import HostPort, PeerName, address_text
 
 
@@ -41,15 +39,11 @@ class DepartedPeers:
         record = facts.get(peer, peer_key(), PeerRecord)
         if record is None:
             return ""
-        if peer in self._removed:
+        if peer in self._context.removed_peers():
             return f"{record.nickname or peer} was removed from the network"
         if facts.get(peer, home_key(), HomeRecord) is None:
             return f"{record.nickname or peer} has left the network with 'weave reset'"
         return ""
-
-    @cached_property
-    def _removed(self) -> OrderedSet[PeerName]:
-        return removed_peers(self._context)
 
     @cached_property
     def _peers_by_address(self) -> dict[HostPort, list[PeerName]]:

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 
 from core.context import Context
 from core.facts.keys import peer_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import (
     ForgottenRecord,
     HomeRecord,
@@ -105,7 +104,7 @@ class DialPlanner:
             served=self.served,
             separation=separation,
             revoked=context.excluded,
-            removed=tuple(removed_peers(context)),
+            removed=tuple(context.removed_peers()),
             nodes=frozenset(context.nodes),
             is_catching_up=self._is_catching_up,
         )

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import home_key, read_forgotten_key, read_link_key
-from core.facts.removed_peers import removals, removed_peers
+from core.facts.removed_peers import removals
 from core.facts.types import ForgottenRecord, HomeRecord, LastAddresses, LinkRecord, PeerRecord, TargetRecord
 from core.mesh.connections.peer_locations import parse_address
 from core.mesh.connections.remembered_addresses import read_last_addresses
@@ -45,7 +45,7 @@ def retired_peers(context: Context) -> Peers:
     facts = context.facts
     left = (peer for peer in facts.peers() if facts.get(peer, home_key(), HomeRecord) is None)
     removed = (
-        peer for peer in removed_peers(context) if not any(record.missing for _, record in removals(context, peer))
+        peer for peer in context.removed_peers() if not any(record.missing for _, record in removals(context, peer))
     )
     return frozenset((*left, *removed)) - {context.me}
 

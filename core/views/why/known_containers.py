@@ -11,7 +11,6 @@ from core.containers.names import network_label
 from core.context import Context
 from core.defaults import DOCKER_NETWORK, ENDPOINT
 from core.facts.keys import read_attachment_key, read_workload_key
-from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord, ContainerRecord, NameRecord, WorkloadRecord
 from core.policy.workloads import title_of
 from core.types import Cidr, PeerName
@@ -101,7 +100,7 @@ def known_containers(context: Context) -> Sequence[KnownContainer]:
         if item := by_holder.get((peer, name.container)):
             item.dns_names.append(name.name)
     _connect_sidecars(containers)
-    removed = removed_peers(context)
+    removed = context.removed_peers()
     return sorted((item for item in containers if item.peer not in removed), key=lambda item: item.peer != context.me)
 
 

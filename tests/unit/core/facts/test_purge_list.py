@@ -7,6 +7,7 @@ import zlib
 
 import pytest
 
+from core.facts.inputs import Inputs
 from core.facts.purge_list import ARCHIVE_PARTS, PART_ENTRIES, PurgeList, archive_of, entries_of, parts_for
 from core.facts.types import PurgedRecord, parse
 from core.protocol.messages import Deltas
@@ -33,7 +34,7 @@ def test_hundred_thousand_hosts_take_a_few_streams_and_less_than_20_bytes_each()
         store.join(archive)
     assert store.count == 13
     assert sum(len(encode(Deltas((archive,)))) for archive in archives) < 20 * len(entries)
-    purged = PurgeList(store)
+    purged = PurgeList(store, Inputs())
     assert all(purged.get(peer) == position for peer, position in entries.items())
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.facts.keys import retired_key
-from core.facts.removed_peers import removals, removed_peers, retire
+from core.facts.removed_peers import removals, retire
 from core.facts.types import RetiredRecord, put
 from tests.unit.core.contexts import context_of, introduce, link_to, publish
 from tests.unit.core.playbook import HIGH, LOW, ME
@@ -16,9 +16,9 @@ def test_peer_is_removed_until_it_publishes_a_newer_fact(incarnation: int) -> No
     context = context_of()
     introduce(context, LOW, HIGH)
     context.write(retire(context, LOW, ()))
-    assert list(removed_peers(context)) == [LOW]
+    assert list(context.removed_peers()) == [LOW]
     publish(context, LOW, link_to(ME), incarnation=incarnation)
-    assert not removed_peers(context)
+    assert not context.removed_peers()
 
 
 def test_removals_of_a_peer_are_listed_oldest_first() -> None:

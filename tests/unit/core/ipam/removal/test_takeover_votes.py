@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.facts.removed_peers import removed_peers
 from core.facts.types import FenceRecord, TakeoverRecord, put
 from core.protocol.messages import SpaceAsk
 from tests.laws.ipam_cluster import Cluster
@@ -35,7 +34,7 @@ def run_with_hosts(cluster: Cluster, *, down: tuple[int, ...]) -> list[int]:
         if host.is_up:
             host.do(host.allocator.facts_changed)
     cluster.settle()
-    return sorted(int(peer[:2]) for peer in removed_peers(cluster.hosts[0].context))
+    return sorted(int(peer[:2]) for peer in cluster.hosts[0].context.removed_peers())
 
 
 def rmpeer(cluster: Cluster, at: int, *names: str, force: bool = False) -> str:
