@@ -11,16 +11,18 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 from typing import Protocol
 
 from core.component import Component
 from core.containers.description import STOPPED, ListedContainer
-from core.containers.index import ContainerIndex, state_of
+from core.containers.index import current_hosts, state_of
 from core.context import Context
 from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE, DOCKER_NETWORK
 from core.effects import ListContainers
 from core.events import ListingRequested
-from core.facts.keys import labels_key, read_labels_key
+from core.facts.derived import Index, Memo
+from core.facts.keys import container_key, labels_key, read_container_key, read_labels_key
 from core.facts.types import ContainerRecord, LabelsRecord
 from core.ordered_set import OrderedSet
 from core.types import PeerName, cidr_of
@@ -29,6 +31,9 @@ TIMER = "listing"
 RECONNECT_MS = 15_000
 """How long a starting agent waits for hosts with listed containers. Peers redial it within that time."""
 ID_SIZE = 64
+ContainerId = tuple[PeerName, str]
+"""A host, and Docker's ID of one of its containers."""
+Described = ContainerRecord | LabelsRecord
 
 
 class Presence(Protocol):
@@ -48,19 +53,21 @@ class Listing(Component):
     def __init__(self, context: Context, zone: Presence) -> None:
         self._context = context
         self._zone = zone
-        self._index: ContainerIndex | None = None
-        self._label_keys: dict[PeerName, OrderedSet[str]] = {}
-        self._entries: dict[PeerName, dict[str, ListedContainer]] = {}
-        """The containers of all hosts, present or not."""
-        self._pushed: dict[PeerName, dict[str, ListedContainer]] | None = None
-        """Those of the present hosts; None before the first push."""
+        self._sharing: Index[PeerName, LabelsRecord] | None = None
+        """The shared labels by host; None until the list is requested."""
+        self._by_container: Index[ContainerId, Described] | None = None
+        self._current_hosts = Memo(context.facts, partial(current_hosts, context.facts))
+        self._listed_hosts: frozenset[PeerName] | None = None
+        """The hosts whose containers were pushed; None before the first push."""
+        self._pushed: dict[ContainerId, ListedContainer] = {}
         self._has_waited = False
 
     def requested(self, _event: ListingRequested) -> None:
         """Begin to maintain the list."""
-        if self._index is None:
-            self._index = ContainerIndex(self._context.facts)
-            self._label_keys = self._context.facts.watch_keys((LabelsRecord,))
+        facts = self._context.facts
+        if self._sharing is None:
+            self._sharing = Index(facts, (LabelsRecord,), lambda peer, _key, _record: (peer,))
+            self._by_container = Index(facts, (ContainerRecord, LabelsRecord), _container_of, keeps_changes=True)
             self._context.timer(TIMER, RECONNECT_MS)
 
     def timer(self, _name: str) -> None:
@@ -68,44 +75,36 @@ class Listing(Component):
         self._has_waited = True
 
     def facts_changed(self) -> None:
-        """Push the changes. O(hosts that share labels, and the listed containers of those that have changed)."""
-        if self._index is None:
+        """Push the changes. O(hosts that share labels, and the containers that have changed, come or gone)."""
+        if self._sharing is None or self._by_container is None:
             return
-        changed = self._read_changes(self._index)
-        is_first = self._pushed is None
-        if is_first and not self._is_complete():
+        hosts = self._current_hosts().intersection((self._context.me, *self._sharing))
+        is_first = self._listed_hosts is None
+        changed = OrderedSet(self._by_container.take_changes())
+        if is_first and not self._is_complete(hosts):
             return
-        pushed = self._pushed = self._pushed or {}
-        present = dict.fromkeys(filter(self._zone.is_present, self._entries))
+        present = frozenset(filter(self._zone.is_present, sorted(hosts)))
+        for peer in sorted(present ^ (self._listed_hosts or frozenset())):
+            changed.add_all(self._containers_of(peer))
+        self._listed_hosts = present
         updated: list[ListedContainer] = []
         removed: list[str] = []
-        for peer in {**pushed, **present}:
-            if peer in changed or (peer in pushed) != (peer in present):
-                before, now = pushed.pop(peer, {}), dict(self._entries[peer]) if peer in present else {}
-                updated += (entry for ident, entry in now.items() if before.get(ident) != entry)
-                removed += (entry.id for ident, entry in before.items() if ident not in now)
-                if now:
-                    pushed[peer] = now
+        for peer, ident in changed:
+            before = self._pushed.pop((peer, ident), None)
+            if peer in present and (entry := self._entry(peer, ident)):
+                self._pushed[peer, ident] = entry
+                if entry != before:
+                    updated.append(entry)
+            elif before is not None:
+                removed.append(before.id)
         if is_first or updated or removed:
             self._context.emit(ListContainers(tuple(updated), tuple(removed)))
 
-    def _read_changes(self, index: ContainerIndex) -> OrderedSet[PeerName]:
-        """Update the entries from changed facts; return the hosts that they belong to."""
-        changed = {(peer, ident): None for peer, ident, _ in index.refresh()}
-        changed.update(((peer, read_labels_key(key)), None) for peer, keys in self._label_keys.items() for key in keys)
-        self._label_keys.clear()
-        for peer, ident in changed:
-            entries = self._entries.setdefault(peer, {})
-            entry = self._entry(peer, ident, index.get(peer, ident))
-            if entry is None:
-                entries.pop(ident, None)
-            else:
-                entries[ident] = entry
-            if not entries:
-                del self._entries[peer]
-        return OrderedSet(peer for peer, _ in changed)
+    def _containers_of(self, peer: PeerName) -> list[ContainerId]:
+        return [(peer, read_container_key(key)) for key, _ in self._context.facts.of(peer, ContainerRecord)]
 
-    def _entry(self, peer: PeerName, ident: str, record: ContainerRecord | None) -> ListedContainer | None:
+    def _entry(self, peer: PeerName, ident: str) -> ListedContainer | None:
+        record = self._context.facts.get(peer, container_key(ident), ContainerRecord)
         if record is None or record.state == STOPPED or not (addresses := tuple(_addresses(record))):
             return None
         shared = self._context.facts.get(peer, labels_key(ident), LabelsRecord)
@@ -114,18 +113,22 @@ class Listing(Component):
         labels, ports = ((), ()) if shared is None else (tuple(_labels(record, shared)), shared.ports)
         return ListedContainer(listed_id(peer, ident), record.name, state_of(record), addresses, labels, ports)
 
-    def _is_complete(self) -> bool:
+    def _is_complete(self, hosts: frozenset[PeerName]) -> bool:
         if not self._zone.has_caught_up:
             return False
-        absent = [peer for peer in self._entries if not self._zone.is_present(peer)]
-        removed = self._context.removed_peers() if absent else {}
-        return self._has_waited or all(peer in removed for peer in absent)
+        removed = self._context.removed_peers()
+        absent = [peer for peer in sorted(hosts) if not self._zone.is_present(peer) and peer not in removed]
+        return self._has_waited or not any(self._entry(*item) for peer in absent for item in self._containers_of(peer))
 
 
 def listed_id(peer: PeerName, ident: str) -> str:
     """Return an ID that begins like Docker's and ends with the peer name. Cloned hosts have containers with one ID."""
     suffix = peer.replace(":", "")
     return ident[: ID_SIZE - len(suffix)] + suffix
+
+
+def _container_of(peer: PeerName, key: str, record: Described) -> tuple[ContainerId]:
+    return ((peer, read_labels_key(key) if isinstance(record, LabelsRecord) else read_container_key(key)),)
 
 
 def _addresses(record: ContainerRecord) -> Iterator[tuple[str, str]]:

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from core.containers.declared import hosts_by_name, placed_pairs, project_records
 from core.context import Context
-from core.facts.types import LinkRecord, PeerRecord, ProjectRecord, RetiredRecord
+from core.facts.derived import Memo
+from core.facts.types import ProjectRecord
 from core.types import PeerName
 
 
@@ -18,7 +19,7 @@ class PlacedNames:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._inputs: object = None
+        self._current = Memo(context.facts, self._read)
         self._placed: frozenset[tuple[PeerName, str, str]] = frozenset()
 
     def includes(self, peer: PeerName, project: str, service: str) -> bool:
@@ -27,20 +28,14 @@ class PlacedNames:
 
     def refresh(self) -> list[PeerName]:
         """Process changed facts; return the hosts for which the answer has changed."""
-        context, facts = self._context, self._context.facts
-        if not self._placed and not facts.has(ProjectRecord):
-            return []
-        # A removed host that returns publishes its links again.
-        links = facts.version(LinkRecord) if facts.has(RetiredRecord) else ()
-        inputs = facts.version(ProjectRecord, PeerRecord, RetiredRecord), links, context.excluded
-        if inputs == self._inputs:
-            return []
-        before, self._inputs, self._placed = self._placed, inputs, self._read()
-        return sorted({peer for peer, _, _ in sorted(before ^ self._placed)})
+        before, self._placed = self._placed, self._current(self._context.excluded)
+        return [] if before is self._placed else sorted({peer for peer, _, _ in sorted(before ^ self._placed)})
 
-    def _read(self) -> frozenset[tuple[PeerName, str, str]]:
+    def _read(self, excluded: tuple[PeerName, ...]) -> frozenset[tuple[PeerName, str, str]]:
         context, facts = self._context, self._context.facts
-        gone = (*context.removed_peers(), *context.excluded)
+        if not facts.has(ProjectRecord):
+            return frozenset()
+        gone = (*context.removed_peers(), *excluded)
         members = [peer for peer in facts.peers() if peer not in gone]
         placed = []
         for project, records in project_records(facts, frozenset(members)).items():

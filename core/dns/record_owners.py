@@ -6,24 +6,25 @@ The records that a container gets when it is attached follow its state, and so d
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from functools import partial
 from typing import NamedTuple
 
 from core.containers.description import READY
-from core.containers.index import ContainerIndex, state_of
+from core.containers.index import current_hosts, state_at, state_of
 from core.context import Context
 from core.defaults import COMPOSE_PROJECT
 from core.dns.fqdn import is_within, key_of, problem_of
 from core.dns.placed_names import PlacedNames
-from core.dns.records import EXPORTED, Record, is_in_network, network_key, zone_key
+from core.dns.records import EXPORTED, is_in_network, network_key, records_of, zone_key
 from core.facts.causes import Cause
+from core.facts.derived import Index, Memo
 from core.facts.keys import read_workload_key, workload_key
-from core.facts.types import NameRecord, WorkloadRecord
+from core.facts.types import ContainerRecord, NameRecord, WorkloadRecord
 from core.types import PeerName
 
 PROJECT_LABEL = f"{COMPOSE_PROJECT}="
-Claims = dict[str, dict[tuple[PeerName, str], str]]
-"""For each name, the containers that reserve or need it, with their projects."""
+Described = ContainerRecord | WorkloadRecord
 
 
 class Owner(NamedTuple):
@@ -39,39 +40,35 @@ class RecordOwners:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._index = ContainerIndex(context.facts)
-        self._workload_keys = context.facts.watch_keys((WorkloadRecord,))
-        self._reserved: Claims = {}
-        self._needed: Claims = {}
-        self._removed = context.removed_peers()
+        facts, kinds = context.facts, (ContainerRecord, WorkloadRecord)
+        self._by_holder: Index[tuple[PeerName, str], Described] = Index(facts, kinds, _holders_of, keeps_changes=True)
+        self._reserved = Index(facts, (ContainerRecord,), self._reserved_names, keeps_changes=True)
+        self._needed = Index(facts, (ContainerRecord,), self._needed_names, keeps_changes=True)
+        self._current_hosts = Memo(facts, partial(current_hosts, facts))
+        self._current, self._removed = self._current_hosts(), context.removed_peers()
 
-    def refresh(self, records: Mapping[PeerName, Mapping[str, Record]]) -> list[str]:
-        """Process changed facts; return the names whose answers may have changed. `records` are those of all hosts."""
-        names: list[str] = []
-        holders = {peer: dict.fromkeys(map(read_workload_key, keys)) for peer, keys in self._workload_keys.items()}
-        self._workload_keys.clear()
-        for peer, ident, container in self._index.refresh():
-            holders.setdefault(peer, {}).update(dict.fromkeys((*container.holders, EXPORTED)))
-            now = self._index.get(peer, ident)
-            for name in self._keys((*container.reserved, *container.needs)):
-                for claims, claimed in ((self._reserved, now and now.reserved), (self._needed, now and now.needs)):
-                    is_claimed = now is not None and name in self._keys(claimed or ())
-                    _set_claim(claims, name, (peer, ident), now.project if now and is_claimed else None)
-                names.append(name)
-        for peer, changed in holders.items():
-            names += (zone_key(record) for record in records.get(peer, {}).values() if record.container in changed)
-        if (removed := self._context.removed_peers()) is not self._removed:
-            self._removed = removed
+    def refresh(self) -> list[str]:
+        """Process changed facts; return the names whose answers may have changed."""
+        facts, current, removed = self._context.facts, self._current_hosts(), self._context.removed_peers()
+        names = [*self._reserved.take_changes(), *self._needed.take_changes()]
+        if current is not self._current or removed is not self._removed:
+            names += (
+                zone_key(record) for peer in sorted(current ^ self._current) for record in records_of(facts, peer)
+            )
             names += (*self._reserved, *self._needed)
-        return names
+            self._current, self._removed = current, removed
+        changed = self._by_holder.take_changes()
+        for peer in dict.fromkeys(peer for peer, _ in changed) if changed else ():
+            names += (zone_key(record) for record in records_of(facts, peer) if (peer, record.container) in changed)
+        return list(dict.fromkeys(names))
 
     def of(self, peer: PeerName, record: NameRecord) -> Owner:
         """Return what a record of a host inherits from its container."""
         if record.container == EXPORTED:
-            return Owner(self._index.state_at(peer, record.address))
+            return Owner(state_at(self._context.facts, peer, record.address))
         if record.why.cause is not Cause.ATTACH:
             return Owner()
-        container = self._index.of_holder(peer, record.container)
+        container = self._container(peer, record.container)
         if container is not None:
             return Owner(state_of(container), container.project, container.group)
         # Hosts of version 0.7.0 publish only the labels for network policy.
@@ -81,7 +78,7 @@ class RecordOwners:
 
     def is_placed(self, peer: PeerName, record: NameRecord, placed: PlacedNames) -> bool:
         """Return whether a record is on a named network, and of a service that this host has placed on its host."""
-        container = self._index.of_holder(peer, record.container) if is_in_network(record) else None
+        container = self._container(peer, record.container) if is_in_network(record) else None
         return container is not None and placed.includes(peer, container.project, container.service)
 
     def projects_reserving(self, name: str) -> tuple[str, ...]:
@@ -92,11 +89,22 @@ class RecordOwners:
         """Return the projects that depend on a service with a name, by the same rules."""
         return self._projects(self._needed, name)
 
-    def _projects(self, claims: Claims, name: str) -> tuple[str, ...]:
-        if name not in claims:
-            return ()
-        projects = (project for (peer, _), project in claims[name].items() if peer not in self._removed)
-        return tuple(sorted(dict.fromkeys(projects)))
+    def _container(self, peer: PeerName, holder: str) -> ContainerRecord | None:
+        """Return the container that is attached under an identity."""
+        records = self._by_holder[peer, holder] if peer in self._current else {}
+        containers = {fact: record for fact, record in records.items() if isinstance(record, ContainerRecord)}
+        return containers[max(containers)] if containers else None
+
+    def _projects(self, index: Index[str, ContainerRecord], name: str) -> tuple[str, ...]:
+        claims = index[name].items()
+        projects = {it.project for (peer, _), it in claims if peer in self._current and peer not in self._removed}
+        return tuple(sorted(projects))
+
+    def _reserved_names(self, _peer: PeerName, _key: str, container: ContainerRecord) -> Iterator[str]:
+        return self._keys(container.reserved)
+
+    def _needed_names(self, _peer: PeerName, _key: str, container: ContainerRecord) -> Iterator[str]:
+        return self._keys(container.needs)
 
     def _keys(self, names: tuple[str, ...]) -> Iterator[str]:
         """Yield the zone's keys of the valid ones among names that any peer may have written."""
@@ -105,12 +113,7 @@ class RecordOwners:
         return (key_of(name) if is_within(name, domain) else network_key(name) for name in valid)
 
 
-def _set_claim(claims: Claims, name: str, container: tuple[PeerName, str], project: str | None) -> None:
-    """Record a container's claim to a name, or with None that it has none."""
-    projects = claims.setdefault(name, {})
-    if project is None:
-        projects.pop(container, None)
-    else:
-        projects[container] = project
-    if not projects:
-        del claims[name]
+def _holders_of(peer: PeerName, key: str, record: Described) -> list[tuple[PeerName, str]]:
+    """Return whose DNS records may inherit from a fact. Any container may be behind an exported service."""
+    holders = (*record.holders, EXPORTED) if isinstance(record, ContainerRecord) else (read_workload_key(key),)
+    return [(peer, holder) for holder in holders]

@@ -39,13 +39,9 @@ def zone_key(record: Record) -> str:
     return network_key(record.name) if is_in_network(record) else key_of(record.name)
 
 
-def record_of(facts: FactIndex, peer: PeerName, key: str) -> Record | None:
-    """Return a peer's DNS fact with this key; None if there is none."""
-    for kind in KINDS:
-        record = facts.get(peer, key, kind)
-        if record is not None:
-            return record
-    return None
+def records_of(facts: FactIndex, peer: PeerName) -> list[Record]:
+    """Return all DNS facts of a peer."""
+    return [record for kind in KINDS for _, record in facts.of(peer, kind)]
 
 
 @dataclass(frozen=True, slots=True)

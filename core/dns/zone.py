@@ -15,7 +15,7 @@ change affects are recomputed.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 from typing import TypeGuard
 
@@ -37,13 +37,14 @@ from core.dns.records import (
     Record,
     is_in_network,
     network_key,
-    record_of,
+    records_of,
     zone_key,
 )
 from core.dns.status import NameStatus
 from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.facts.causes import Mark
+from core.facts.derived import Index
 from core.facts.keys import attachment_key, read_link_key
 from core.facts.types import AttachmentRecord, LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
 from core.ordered_set import OrderedSet
@@ -61,14 +62,12 @@ class Zone(Component):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._hold = ReachabilityHold(context)
-        self._changed_keys = context.facts.watch_keys(KINDS)
         self._links = context.facts.watch(LinkRecord)
+        self._changed: OrderedSet[str] = OrderedSet()
+        self._by_name: Index[str, Record] = Index(context.facts, KINDS, self._names_of, keeps_changes=True)
         self._owners = RecordOwners(context)
         self._placed = PlacedNames(context)
-        self._by_peer: dict[PeerName, dict[str, Record]] = {}
-        self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
         self._served: dict[str, NameAnswers] = {}
-        self._changed: OrderedSet[str] = OrderedSet()
         self._described: dict[str, tuple[NameStatus, ...]] = {}
         """The status of names that have not changed since the last request. Monitoring polls every few seconds."""
         self._status: tuple[NameStatus, ...] | None = None
@@ -121,10 +120,7 @@ class Zone(Component):
         for peer in self._hold.peer_facts_arrived(sorted(peer for peer in self._links if peer in connected)):
             self._mark_changed(peer)
         self._links.clear()
-        for peer, keys in self._changed_keys.items():
-            self._read(peer, keys)
-        self._changed_keys.clear()
-        self._changed.add_all(self._owners.refresh(self._by_peer))
+        self._changed.add_all((*self._by_name.take_changes(), *self._owners.refresh()))
         for peer in self._placed.refresh():
             self._mark_changed(peer)
         self._send_changes()
@@ -171,39 +167,11 @@ class Zone(Component):
         project = self._owners.of(peer, record).project
         return not any(host.project == project for host in answers.hosts)
 
-    def _read(self, peer: PeerName, keys: Iterable[str]) -> None:
-        """Update the index from a peer's facts with these keys."""
-        facts, domain = self._context.facts, self._context.config.domain
-        records = self._by_peer.setdefault(peer, {})
-        for key in keys:
-            record = record_of(facts, peer, key)
-            if record is not None and not (_is_valid(record) and _is_in_scope(record, domain)):
-                record = None
-            old = records.get(key)
-            if old == record:
-                continue
-            if old is not None:
-                del records[key]
-                self._drop(peer, key, old)
-            if record is not None:
-                records[key] = record
-                name = zone_key(record)
-                self._by_name.setdefault(name, {})[peer, key] = record
-                self._changed.add(name)
-        if not records:
-            del self._by_peer[peer]
-
-    def _drop(self, peer: PeerName, key: str, record: Record) -> None:
-        name = zone_key(record)
-        entries = self._by_name[name]
-        del entries[peer, key]
-        if not entries:
-            del self._by_name[name]
-        self._changed.add(name)
+    def _names_of(self, _peer: PeerName, _key: str, record: Record) -> tuple[str, ...]:
+        return (zone_key(record),) if _is_valid(record) and _is_in_scope(record, self._context.config.domain) else ()
 
     def _mark_changed(self, peer: PeerName) -> None:
-        for record in self._by_peer.get(peer, {}).values():
-            self._changed.add(zone_key(record))
+        self._changed.add_all(map(zone_key, records_of(self._context.facts, peer)))
 
     def _send_changes(self) -> None:
         updates = []
@@ -307,7 +275,7 @@ class Zone(Component):
 
         If containers have the name, addresses of a service with it are left out.
         """
-        records = sorted(self._by_name.get(key, {}).items(), key=_writer_and_key)
+        records = sorted(self._by_name[key].items(), key=_writer_and_key)
         if not any(_is_service_record(record) for _, record in records):
             return records
         others = {

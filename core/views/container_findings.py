@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from core.containers.description import STOPPED, UNHEALTHY
 from core.containers.images import UNNAMED
-from core.containers.index import Changed, all_containers
+from core.containers.index import HostContainer, all_containers
 from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
 from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
@@ -46,7 +46,7 @@ def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
 
 def differing_containers(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
     """Yield the containers outside Compose that reverse proxies merge by their name, but that differ. O(containers)."""
-    by_name: dict[str, list[Changed]] = {}
+    by_name: dict[str, list[HostContainer]] = {}
     for peer, ident, record in all_containers(facts):
         if record.sharing == SHARED and not record.project and record.state != STOPPED and peer in reached:
             by_name.setdefault(record.service or record.name, []).append((peer, ident, record))
@@ -54,7 +54,7 @@ def differing_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
         yield from differing_copies(facts, copies)
 
 
-def differing_copies(facts: FactIndex, copies: Sequence[Changed]) -> Iterator[ReportedProblem]:
+def differing_copies(facts: FactIndex, copies: Sequence[HostContainer]) -> Iterator[ReportedProblem]:
     """Yield a problem if the image or the shared labels of running containers that count as one differ by host."""
     hosts: dict[PeerName, OrderedSet[Trait]] = {}
     for peer, ident, record in copies:

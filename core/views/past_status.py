@@ -101,9 +101,7 @@ class Past:
 
     def services(self) -> tuple[ServiceStatus, ...]:
         """Return the status of the services, without the results of this host's own checks."""
-        registry = ServiceRegistry(self.context)
-        registry.refresh()
-        return describe(registry, LocalFindings())
+        return describe(ServiceRegistry(self.context), LocalFindings())
 
     def reachable(self, peer: PeerName) -> bool:
         """Return whether there was a route to a peer."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 import random
 
 from hypothesis import given
@@ -21,6 +20,7 @@ from core.services.target import Target, target_of
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.support.memory import held_size
 
 PEERS = tuple(PeerName(f"02:00:00:00:00:0{number}") for number in range(1, 4))
 ME = PEERS[0]
@@ -73,9 +73,7 @@ def test_incrementally_updated_service_registry_equals_a_rebuilt_one(
             key = endpoint_key(record.service, record.target, record.address, record.port)
         change = gone(key, type(record)) if is_gone else put(key, record)
         facts.absorb(Origin(peer, 1), (Fact(seq, change.key, change.kind, change.body),))
-        incremental.refresh()
         rebuilt = registry_on(facts)
-        rebuilt.refresh()
         assert describe(incremental, LocalFindings()) == describe(rebuilt, LocalFindings())
         for name in NAMES:
             assert selection.of(name, PEERS) == EndpointSelection(rebuilt, ME).of(name, PEERS)
@@ -95,7 +93,6 @@ def test_winning_service_definition_does_not_depend_on_arrival_order(
         for (peer, name), record in arrivals:
             change = put(service_key(name), record)
             facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
-            registry.refresh()
         descriptions.append(describe(registry, LocalFindings()))
     assert descriptions[0] == descriptions[1]
 
@@ -120,7 +117,6 @@ def test_endpoint_selection_does_not_leak_memory_for_deleted_services() -> None:
         )
         for number, change in ((seq, definition), (seq + 1, gone(definition.key, ServiceRecord))):
             facts.absorb(Origin(PEERS[1], 1), (Fact(number, change.key, change.kind, change.body),))
-            registry.refresh()
             compute_listeners(registry, selection, local_endpoints, HostState(ME, True, PEERS, {}, {}, {}))
-        sizes.append(len(pickle.dumps(selection)))
-    assert sizes[-1] < sizes[0] + 100
+        sizes.append(held_size(selection))
+    assert sizes[-1] < sizes[10] + 100

@@ -58,7 +58,6 @@ def test_incrementally_updated_zone_and_local_names_equal_rebuilt_ones(
         if refreshes:
             reached = tuple(dict.fromkeys((*reached, *reach[seq % 4 : seq % 4 + 1])))
             update_zone(zone, reached, frozenset(reached))
-            local_names.refresh()
     update_zone(zone, reached, frozenset(reached))
     rebuilt = Zone(context_of(facts))
     update_zone(rebuilt, reached, frozenset(reached))

@@ -54,7 +54,6 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     ports = [fact for fact in evidence.live(PortRecord) if name in (fact.body.name.lower(), _service(fact.body))]
     texts = [fact for fact in evidence.live(TextRecord) if fact.body.name.lower() == name]
     owners = RecordOwners(evidence.past.context)
-    owners.refresh({})
     states = {fact: owners.of(fact.peer, fact.body).state for fact in hosts}
     shown = ready_or_all((fact, states[fact] == READY) for fact in hosts if not _withheld(evidence, fact.peer))
     placed = PlacedNames(evidence.past.context)

@@ -29,16 +29,16 @@ def reserving(*names: str) -> tuple[Context, RecordOwners]:
 
 def test_invalid_names_are_not_reserved_and_those_outside_the_domain_only_on_a_network() -> None:
     _, owners = reserving("Web.weave.local.", "example.com.", "-.weave.local.")
-    assert owners.refresh({}) == [WEB, network_key("example.com.")]
+    assert owners.refresh() == [WEB, network_key("example.com.")]
     assert owners.projects_reserving(WEB) == ("shop",)
 
 
 def test_reservation_ends_when_its_host_is_removed_and_resumes_when_it_returns() -> None:
     context, owners = reserving(WEB)
-    owners.refresh({})
+    owners.refresh()
     context.write(retire(context, LOW, ()))
-    assert owners.refresh({}) == [WEB]
+    assert owners.refresh() == [WEB]
     assert owners.projects_reserving(WEB) == ()
     publish(context, LOW, link_to(ME))
-    assert owners.refresh({}) == [WEB]
+    assert owners.refresh() == [WEB]
     assert owners.projects_reserving(WEB) == ("shop",)

@@ -9,6 +9,7 @@ from core.context import Context
 from core.dns.records import IMPORTED, KINDS
 from core.dns.zone import Zone
 from core.facts.causes import reason_of
+from core.facts.derived import Index
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import NameRecord, PeerRecord, gone, put
@@ -60,17 +61,16 @@ def test_container_name_takes_precedence_over_an_imported_service() -> None:
     assert resolve() == [B]
 
 
-def test_key_watcher_reports_only_the_dns_records_that_changed() -> None:
+def test_index_reports_only_the_dns_records_that_changed() -> None:
     facts = FactIndex(Origin(ME, 1))
     for number in range(300):
         change = put(f"dns/{number}", NameRecord("c", f"n{number}.weave.local.", A, -1, reason_of("attach"), 0))
         facts.absorb(Origin(ONE, 1), (Fact(number + 1, change.key, change.kind, change.body),))
-    changed_keys = facts.watch_keys(KINDS)
-    assert len(changed_keys[ONE]) == 300
-    changed_keys.clear()
+    index = Index(facts, KINDS, lambda peer, key, _record: [(peer, key)], keeps_changes=True)
+    assert len(index.take_changes()) == 300
     change = gone("dns/7", NameRecord)
     facts.absorb(Origin(ONE, 1), (Fact(301, change.key, change.kind, change.body),))
-    assert {peer: tuple(keys) for peer, keys in changed_keys.items()} == {ONE: ("dns/7",)}
+    assert list(index.take_changes()) == [(ONE, "dns/7")]
     change = put(peer_key(), PeerRecord("n", "0", 6783, 0))
     facts.absorb(Origin(TWO, 1), (Fact(1, change.key, change.kind, change.body),))
-    assert TWO not in changed_keys
+    assert not index.take_changes()
