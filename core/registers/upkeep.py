@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from core.component import Component
 from core.context import Context
-from core.facts.definitions import change_for, published
+from core.facts.definitions import change_for, is_valid
+from core.facts.derived import Index
 from core.facts.record_register import Definition, RecordRegister
 from core.facts.types import PolicyRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
 from core.log_level import LogLevel
-from core.ordered_set import OrderedSet
 from core.registers.conflicts import Conflict, conflict_of
 from core.types import PeerName
 from crdt.fact import Change, size_of
@@ -41,8 +41,8 @@ class RegisterUpkeep(Component):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._labels = PeerLabels(context)
-        self._changed_keys = context.facts.watch_keys((PolicyRecord, ServiceRecord))
-        self._holders: dict[str, tuple[PeerName, ...]] = {}
+        kinds = (PolicyRecord, ServiceRecord)
+        self._by_key: Index[str, Definition] = Index(context.facts, kinds, _valid_key, keeps_changes=True)
         self._contested: dict[str, RecordRegister[Definition]] = {}
         self._due: dict[str, Change] = {}
         """The copies that wait until this host has caught up and has room."""
@@ -53,27 +53,19 @@ class RegisterUpkeep(Component):
 
     def facts_changed(self) -> None:
         """Process changed facts. O(holders of the changed keys)."""
-        if self._changed_keys:
-            self._refresh()
+        for key in self._by_key.take_changes():
+            self._refresh(key)
         if self._due and self._context.in_sync:
             for key, change in tuple(self._due.items()):
                 if size_of(change) <= self._context.room:
                     self._context.write(self._due.pop(key))
 
-    def _refresh(self) -> None:
-        peers_by_key: dict[str, list[PeerName]] = {}
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                peers_by_key.setdefault(key, []).append(peer)
-        self._changed_keys.clear()
-        for key, peers in peers_by_key.items():
-            records = published(self._context.facts, key, OrderedSet((*self._holders.pop(key, ()), *peers)))
-            was_contested = self._contested.pop(key, None) is not None
-            self._due.pop(key, None)
-            if records:
-                self._holders[key] = tuple(records)
-            if len(records) > 1:
-                self._examine(key, RecordRegister(records), was_contested=was_contested)
+    def _refresh(self, key: str) -> None:
+        records = {peer: record for (peer, _), record in self._by_key[key].items()}
+        was_contested = self._contested.pop(key, None) is not None
+        self._due.pop(key, None)
+        if len(records) > 1:
+            self._examine(key, RecordRegister(records), was_contested=was_contested)
 
     def _examine(self, key: str, register: RecordRegister[Definition], *, was_contested: bool) -> None:
         context = self._context
@@ -87,3 +79,7 @@ class RegisterUpkeep(Component):
         copy = upkeep(register, context.me)
         if copy is not None and (change := change_for(key, register, copy)) is not None:
             self._due[key] = change
+
+
+def _valid_key(_peer: PeerName, key: str, record: Definition) -> tuple[str, ...]:
+    return (key,) if is_valid(key, record) else ()
