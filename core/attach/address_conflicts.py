@@ -10,13 +10,15 @@ Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one log
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 from core.attach.subnet_isolation import cidrs_of
 from core.component import Component
 from core.context import Context
 from core.effects import ProbeAddresses
 from core.events import AddressesProbed
+from core.facts.derived import Index
+from core.facts.index import FactId
 from core.facts.keys import attachment_key, read_attachment_key, read_turn_key, turn_key
 from core.facts.types import AttachmentRecord, TurnRecord, gone, put
 from core.kernel.plan import EXPOSED, AttachmentId
@@ -36,10 +38,11 @@ RESUMED_MS = 30_000
 PROBED_MAX = 256
 """The maximum number of addresses in one probe."""
 _EXPOSED_KEY = attachment_key(*EXPOSED)
+Assignment = AttachmentRecord | TurnRecord
 
 
 class AddressConflicts(Component):
-    """Tracks the holders of all container addresses, and which local containers have lost theirs. Incremental.
+    """Tracks the holders of all container addresses, and which local containers have lost theirs.
 
     The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway
     address. So are those on named networks, which cannot be taken from Docker's interfaces (`core.networks.conflicts`).
@@ -49,11 +52,8 @@ class AddressConflicts(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((AttachmentRecord, TurnRecord))
-        self._addresses_of: dict[tuple[PeerName, str], tuple[Address, ...]] = {}
-        """By peer and key of the attachment."""
-        self._holders: dict[Address, dict[PeerName, OrderedSet[str]]] = {}
-        """The peers that have assigned each address, with the keys of their attachments."""
+        kinds = (AttachmentRecord, TurnRecord) if context.config.datapath else ()
+        self._by_address: Index[Address, Assignment] = Index(context.facts, kinds, _addresses_of, keeps_changes=True)
         self._winners: dict[Address, PeerName] = {}
         """The peer that holds each address that a local container has lost."""
         self._waiting: OrderedSet[Address] = OrderedSet()
@@ -70,29 +70,13 @@ class AddressConflicts(Component):
     def facts_changed(self) -> None:
         """Process changed attachments, and trigger reconciliation if a local container has lost or regained an
         address."""
-        if not self._changed_keys:
+        if not (changed := self._by_address.take_changes()):
             return
-        touched: OrderedSet[Address] = OrderedSet()
-        before: dict[Address, tuple[str, ...]] = {}
-        had_several = False
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                if key != _EXPOSED_KEY:
-                    record = self._context.facts.get(peer, key, AttachmentRecord)
-                    cidrs = () if record is not None and record.network else cidrs_of(record)
-                    addresses = dict.fromkeys(cidr.address for cidr in cidrs)
-                    concerned = (*addresses, *self._addresses_of.get((peer, key), ()))
-                    touched.add_all(concerned)
-                    for address in concerned:
-                        before.setdefault(address, tuple(self._local_addresses(address)))
-                    had_several = had_several or any(len(self._local_addresses(address)) > 1 for address in concerned)
-                    self._update_holder((peer, key), tuple(addresses))
-            touched.add_all(address for address in map(read_turn_key, keys) if address is not None)
-        self._changed_keys.clear()
+        before = {address: self._own_keys(facts) for address, facts in changed.items()}
         self._keep_holders(before)
-        changes = [address for address in touched if self._has_changed(address)]
+        changes = [address for address in before if self._has_changed(address)]
         # If several local containers want one address, its holder may have changed.
-        if changes or had_several or any(len(self._local_addresses(address)) > 1 for address in touched):
+        if changes or any(len(had) > 1 or len(self._local_addresses(address)) > 1 for address, had in before.items()):
             self._context.kernel.dirty()
 
     def rival(self, attachment: AttachmentId, address: Address) -> str:
@@ -153,17 +137,17 @@ class AddressConflicts(Component):
         self._waiting = OrderedSet(address for address in self._waiting if address in self._winners)
         self._probe()
 
-    def release(self, addresses: Iterable[Address]) -> None:
+    def release(self, attachment: AttachmentId, addresses: Iterable[Address]) -> None:
         """Record that a local container no longer has these addresses."""
         for address in addresses:
-            if len(self._local_addresses(address)) > 1:
+            if any(key != attachment_key(*attachment) for key in self._local_addresses(address)):
                 continue
             self._waiting.discard(address)
             key = turn_key(address)
             if self._context.facts.get(self._context.me, key, TurnRecord) is not None:
                 self._context.write(gone(key, TurnRecord))
 
-    def _keep_holders(self, before: dict[Address, tuple[str, ...]]) -> None:
+    def _keep_holders(self, before: dict[Address, list[str]]) -> None:
         """Leave each address with the one local container that had it `before`, unless a request has moved it.
 
         A previous incarnation's records are adopted without a request, and their containers may be lost with the disk.
@@ -191,9 +175,12 @@ class AddressConflicts(Component):
         holder = holder or ("" if before is None else before.holder)
         self._context.write(put(turn_key(address), TurnRecord(turn, holder)))
 
-    def _local_addresses(self, address: Address) -> Collection[str]:
+    def _local_addresses(self, address: Address) -> list[str]:
         """Return the keys of our attachments with an address."""
-        return self._holders.get(address, {}).get(self._context.me, {})
+        return self._own_keys(self._by_address[address])
+
+    def _own_keys(self, facts: Mapping[FactId, Assignment]) -> list[str]:
+        return [key for peer, key in _attachments_among(facts) if peer == self._context.me]
 
     def _others(self, address: Address) -> dict[PeerName, int]:
         """Return the turns of the other hosts that have assigned an address."""
@@ -217,26 +204,12 @@ class AddressConflicts(Component):
     def _turns(self, address: Address) -> dict[PeerName, int]:
         """Return the turns of all hosts that have assigned an address."""
         facts, key = self._context.facts, turn_key(address)
-        records = {peer: facts.get(peer, key, TurnRecord) for peer in self._holders.get(address, ())}
+        records = {peer: facts.get(peer, key, TurnRecord) for peer, _ in _attachments_among(self._by_address[address])}
         return {peer: 0 if record is None else record.turn for peer, record in records.items()}
-
-    def _update_holder(self, peer_and_key: tuple[PeerName, str], addresses: tuple[Address, ...]) -> None:
-        peer, key = peer_and_key
-        for address in self._addresses_of.pop(peer_and_key, ()):
-            holders = self._holders[address]
-            holders[peer].remove(key)
-            if not holders[peer]:
-                del holders[peer]
-            if not holders:
-                del self._holders[address]
-        for address in addresses:
-            self._holders.setdefault(address, {}).setdefault(peer, OrderedSet()).add(key)
-        if addresses:
-            self._addresses_of[peer_and_key] = addresses
 
     def _has_changed(self, address: Address) -> bool:
         """Recompute the winner of an address that we assigned, and return whether we have lost or regained it."""
-        is_given = self._context.me in self._holders.get(address, ())
+        is_given = bool(self._local_addresses(address))
         winner = self._winner(address) if is_given else self._context.me
         was_lost = address in self._winners
         is_waiting = is_given and self._turns(address)[self._context.me] < 0
@@ -267,6 +240,17 @@ def holder_of(context: Context, address: Address, keys: Collection[str]) -> str:
     """Return the key of the local attachment that holds an address, among those that want it."""
     record = context.facts.get(context.me, turn_key(address), TurnRecord)
     return min(keys) if record is None or record.holder not in keys else record.holder
+
+
+def _addresses_of(_peer: PeerName, key: str, record: Assignment) -> list[Address]:
+    """Return the addresses whose holder a fact may decide."""
+    if isinstance(record, TurnRecord):
+        return [] if (address := read_turn_key(key)) is None else [address]
+    return [] if record.network or key == _EXPOSED_KEY else [cidr.address for cidr in cidrs_of(record)]
+
+
+def _attachments_among(facts: Mapping[FactId, Assignment]) -> list[FactId]:
+    return [fact for fact, record in facts.items() if isinstance(record, AttachmentRecord)]
 
 
 def _winning_turn(others: dict[PeerName, int]) -> int:

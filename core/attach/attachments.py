@@ -236,7 +236,7 @@ class Attachments(Component):
                 self._context.answer(request)
         for name, ifname, record in tuple(self._interfaces.every()):
             if name == container:
-                self._address_conflicts.release(cidr_of(text).address for text in record.addresses)
+                self._address_conflicts.release((name, ifname), (cidr_of(text).address for text in record.addresses))
                 self._forget((name, ifname))
                 self._reconciler.dirty((name, ifname))
         self._names.container_gone(container, had, is_removed=event.is_removed)
@@ -515,7 +515,7 @@ class Attachments(Component):
                 self._forget(attachment)
             if attachment == EXPOSED:
                 self._exposure.hidden(left)
-        self._address_conflicts.release(cidr_of(text).address for text in removal.addresses)
+        self._address_conflicts.release(attachment, (cidr_of(text).address for text in removal.addresses))
         others = {
             text for name, _, other in self._interfaces.every() if name == attachment[0] for text in other.addresses
         }

@@ -13,6 +13,7 @@ from core.attach.exposure import HOST_NETNS
 from core.component import Component
 from core.context import Context
 from core.events import AttachRequested, DetachRequested
+from core.facts.derived import Memo
 from core.facts.keys import address_key, attachment_key, closed_key, decided_key, is_decided_key, unmasked_key
 from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
 from core.ipam.address_range import Universe
@@ -37,20 +38,21 @@ class ChangedRange(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._seen_version: int | None = None
+        self._replaceable = Memo(context.facts, self._find_replaceable)
         self._requested: OrderedSet[Cidr] = OrderedSet()
 
     def facts_changed(self) -> None:
-        """Check the bridge's addresses whenever an attachment of this host has changed."""
+        """Replace each outdated address as soon as no container needs it."""
         context, universe = self._context, self._context.config.universe
-        version = context.facts.version_of_ours(AttachmentRecord)
-        if universe is None or version == self._seen_version or not (context.has_claimed and has_recovered(context)):
+        if universe is None or not (outdated := self._replaceable(universe)):
             return
-        self._seen_version = version
-        for old, new in tuple(self._outdated(universe)):
-            if old not in self._requested and not self._is_needed(old, new):
+        for old, new in outdated if context.has_claimed and has_recovered(context) else ():
+            if old not in self._requested:
                 self._requested.add(old)
                 self._replace(old, new, universe)
+
+    def _find_replaceable(self, universe: Universe) -> list[tuple[Cidr, Cidr | None]]:
+        return [(old, new) for old, new in self._outdated(universe) if not self._is_needed(old, new)]
 
     def _outdated(self, universe: Universe) -> Iterator[tuple[Cidr, Cidr | None]]:
         """Yield each outdated address with its replacement, if it has one."""

@@ -16,12 +16,12 @@ from core.component import Component
 from core.context import Context
 from core.events import DetachRequested
 from core.facts.causes import Cause, Mark, Reason
+from core.facts.derived import Memo
 from core.facts.keys import attachment_key, link_key, name_key, read_address_key, read_attachment_key
 from core.facts.removed_peers import Position, position
 from core.facts.types import (
     AddressRecord,
     AttachmentRecord,
-    FounderRecord,
     InterfaceRecord,
     LinkRecord,
     NameRecord,
@@ -54,8 +54,7 @@ class Renumbering(Component):
         self._attachments = attachments
         self._interfaces = interfaces
         self._remote_leases: RemoteLeases | None = None
-        self._has_provisional = True
-        self._origin_of_leases: tuple[object, ...] = ()
+        self._provisional = Memo(context.facts, self._find_provisional)
         self._requested: OrderedSet[Address] = OrderedSet()
         """Addresses for which a replacement is pending, or was refused."""
         self._first_seen: dict[PeerName, tuple[int, Position]] = {}
@@ -63,17 +62,14 @@ class Renumbering(Component):
 
     def facts_changed(self) -> None:
         """Replace the provisional addresses that are in use elsewhere. O(1) on a host that has none."""
-        context, facts = self._context, self._context.facts
-        origin = (facts.version_of_ours(FounderRecord), facts.adopted(context.me))
-        if origin == self._origin_of_leases and not self._has_provisional:
-            return
-        leases = [
-            (key, lease) for key, lease in facts.of(context.me, AddressRecord) if Mark.PROVISIONAL in lease.why.marks
-        ]
-        self._origin_of_leases, self._has_provisional = origin, bool(leases)
-        for key, lease in leases if has_recovered(context) else ():
+        leases = self._provisional()
+        for key, lease in leases if leases and has_recovered(self._context) else ():
             if lease.address not in self._requested:
                 self._step(read_address_key(key)[0], Cidr(Address(lease.address), lease.prefix), lease.why.cause)
+
+    def _find_provisional(self) -> list[tuple[str, AddressRecord]]:
+        leases = self._context.facts.of(self._context.me, AddressRecord)
+        return [(key, lease) for key, lease in leases if Mark.PROVISIONAL in lease.why.marks]
 
     def _step(self, ident: str, old: Cidr, cause: Cause) -> None:
         """Detach an address that has been replaced, or request a replacement if it needs one.

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 
 from core.component import Component
 from core.context import Context
+from core.facts.derived import Index, Memo
 from core.facts.types import AttachmentRecord
 from core.kernel.objects import KernelObject
 from core.kernel.subnets import IsolatedSubnet
@@ -29,7 +30,7 @@ def cidrs_of(record: AttachmentRecord | None) -> Iterator[Cidr]:
 
 
 class SubnetIsolation(Component):
-    """The subnets of all containers on all hosts, updated incrementally.
+    """The subnets of all containers on all hosts.
 
     The datapath also needs the subnets of each local container (`core.kernel.subnets.Membership`). Packets with no
     address in any subnet, such as link-local ones, pass only in the default subnet. An interface without an address is
@@ -38,35 +39,21 @@ class SubnetIsolation(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((AttachmentRecord,))
-        self._subnets_of: dict[tuple[PeerName, str], tuple[str, ...]] = {}
-        self._use_counts: dict[str, int] = {}
+        in_use = Index(context.facts, (AttachmentRecord,), _subnets_of)
+        self._subnets = Memo(context.facts, lambda: sorted(in_use))
+        self._applied: list[str] = []
 
     def facts_changed(self) -> None:
-        """Process changed attachments, and trigger reconciliation if the set of subnets has changed."""
-        if not self._changed_keys:
-            return
-        before = tuple(self._use_counts)
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                record = self._context.facts.get(peer, key, AttachmentRecord)
-                # 0.0.0.0/0 would include all external addresses and make them unreachable.
-                subnets = dict.fromkeys(str(cidr.subnet) for cidr in cidrs_of(record) if cidr.prefix)
-                self._record((peer, key), tuple(subnets))
-        self._changed_keys.clear()
-        if tuple(self._use_counts) != before:
+        """Trigger reconciliation if the set of subnets has changed."""
+        before, self._applied = self._applied, self._subnets()
+        if before != self._applied:
             self._context.kernel.dirty()
 
     def desired_objects(self) -> Iterable[KernelObject]:
         """Return all subnets, sorted."""
-        return map(IsolatedSubnet, sorted(self._use_counts))
+        return map(IsolatedSubnet, self._applied)
 
-    def _record(self, peer_and_key: tuple[PeerName, str], subnets: tuple[str, ...]) -> None:
-        for subnet in subnets:
-            self._use_counts[subnet] = self._use_counts.get(subnet, 0) + 1
-        for subnet in self._subnets_of.pop(peer_and_key, ()):
-            self._use_counts[subnet] -= 1
-            if not self._use_counts[subnet]:
-                del self._use_counts[subnet]
-        if subnets:
-            self._subnets_of[peer_and_key] = subnets
+
+def _subnets_of(_peer: PeerName, _key: str, record: AttachmentRecord) -> Iterator[str]:
+    # 0.0.0.0/0 would include all external addresses and make them unreachable.
+    return (str(cidr.subnet) for cidr in cidrs_of(record) if cidr.prefix)

@@ -39,7 +39,7 @@ class Host:
         self.conflicts.facts_changed()
 
     def detach(self) -> None:
-        self.conflicts.release((ADDRESS,))
+        self.conflicts.release(WEB, (ADDRESS,))
         self.context.write(gone(attachment_key(*WEB), AttachmentRecord))
         self.conflicts.facts_changed()
 
