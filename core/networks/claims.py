@@ -11,19 +11,21 @@ The claims of removed and revoked hosts do not count, but their addresses are ne
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Collection, Iterator
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Iterator
+from itertools import filterfalse
+from typing import NamedTuple
 
 from core.context import Context
 from core.defaults import EXPOSED_HOLDER, NETWORK_PREFIX
 from core.facts.causes import Mark, reason_of
+from core.facts.derived import Index, Memo
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
-from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of, subnet_of
 
-K = TypeVar("K")
 SUBNET_SIZE = 1 << (32 - NETWORK_PREFIX)
+FOREIGN = ""
+"""The network of the subnets that users have chosen in the range. A network that overlaps one would not be isolated."""
 
 
 class Claim(NamedTuple):
@@ -46,88 +48,80 @@ class Claims:
         self._context = context
         self._released = released
         self.range = subnet_of(context.config.network_range)
-        self._changed_keys = context.facts.watch_keys((AttachmentRecord,))
-        self._by_fact: dict[tuple[PeerName, str], tuple[Claim, ...]] = {}
-        self._by_network: dict[str, OrderedSet[Claim]] = {}
-        self._by_subnet: dict[Subnet, OrderedSet[Claim]] = {}
-        self._by_address: dict[Address, OrderedSet[Claim]] = {}
-        self._foreign: dict[Subnet, OrderedSet[Claim]] = {}
-        """The subnets that users have chosen in the range. A network that overlaps one would not be isolated."""
+        facts, kinds = context.facts, (AttachmentRecord,)
+        self._claims = Index(facts, kinds, self._claims_of, keeps_changes=True)
+        self._by_address = Index(facts, kinds, lambda *fact: [claim.cidr.address for claim in self._claims_of(*fact)])
+        self._by_use = Index(facts, kinds, self._uses_of)
+        self._subnets = Memo(facts, self._find_subnets)
 
-    def refresh(self) -> None:
-        """Process the attachments that have changed."""
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                record = self._context.facts.get(peer, key, AttachmentRecord)
-                for claim in self._by_fact.pop((peer, key), ()):
-                    self._remove(claim)
-                    if record is None and claim.network and peer == self._context.me:
-                        self._released(claim.cidr)
-                if record is not None:
-                    self._add(peer, key, record)
-        self._changed_keys.clear()
+    def release_removed(self) -> None:
+        """Call `released` for the local attachments that have been removed."""
+        context = self._context
+        for claim, had in self._claims.take_changes().items():
+            keys = [key for _, key in had] if claim.network and claim.peer == context.me else []
+            if any(context.facts.get(context.me, key, AttachmentRecord) is None for key in keys):
+                self._released(claim.cidr)
 
     def is_used(self, address: Address) -> bool:
         """Return whether any known attachment has an address."""
         return address in self._by_address
 
     def has_network(self, network: str) -> bool:
-        """Return whether any known attachment is on a network."""
-        return network in self._by_network
+        """Return whether any known attachment is on a network. O(networks)."""
+        return any(name == network for name, _ in self._by_use)
 
     def subnet_for(self, network: str) -> Subnet | None:
-        """Return the subnet for a new container of a network; None if the range is full. O(its containers).
+        """Return the subnet for a new container of a network; None if the range is full. O(networks).
 
         Of several, the lowest that no other network uses is preferred, so that recreating containers ends a conflict.
         """
-        ignored = self._ignored()
-        own = OrderedSet(it.cidr.subnet for it in self._by_network.get(network, ()) if it.peer not in ignored)
-        if len(own) > 1:
-            return min(own, key=lambda subnet: (self._is_taken(subnet, network, ignored), subnet))
-        free = (subnet for subnet in candidates(self.range, network) if not self._is_taken(subnet, network, ignored))
-        return next(iter(own), None) or next(free, None)
+        subnets = self._subnets(self._ignored())
+        own = subnets.get(network, [])
+        if len(own) == 1:
+            return own[0]
+        taken = {subnet for name, used in subnets.items() if name not in (network, FOREIGN) for subnet in used}
+
+        def is_taken(subnet: Subnet) -> bool:
+            return subnet in taken or any(overlaps(other, subnet) for other in subnets.get(FOREIGN, ()))
+
+        if own:
+            return min(own, key=lambda subnet: (is_taken(subnet), subnet))
+        return next(filterfalse(is_taken, candidates(self.range, network)), None)
 
     def current(self) -> list[Claim]:
         """Return the claims that count, in no particular order. O(claims)."""
-        ignored = self._ignored() if self._by_network else None
-        claims = (claim for claims in self._by_fact.values() for claim in claims)
-        return [] if ignored is None else [claim for claim in claims if claim.peer not in ignored]
+        ignored, has_networks = self._ignored(), any(name != FOREIGN for name, _ in self._by_use)
+        return [claim for claim in self._claims if claim.peer not in ignored] if has_networks else []
 
-    def _ignored(self) -> Collection[PeerName]:
+    def _ignored(self) -> frozenset[PeerName]:
         context = self._context
-        return OrderedSet(peer for peer in (*context.removed_peers(), *context.excluded) if peer != context.me)
+        return frozenset((*context.removed_peers(), *context.excluded)) - {context.me}
 
-    def _is_taken(self, subnet: Subnet, network: str, ignored: Collection[PeerName]) -> bool:
-        others = [claim for claim in self._by_subnet.get(subnet, ()) if claim.network != network]
-        others += (claim for other, claims in self._foreign.items() if overlaps(other, subnet) for claim in claims)
-        return any(claim.peer not in ignored for claim in others)
+    def _find_subnets(self, ignored: frozenset[PeerName]) -> dict[str, list[Subnet]]:
+        subnets: dict[str, list[Subnet]] = {}
+        for network, subnet in sorted(self._by_use):
+            if not ignored or any(peer not in ignored for peer, _ in self._by_use[network, subnet]):
+                subnets.setdefault(network, []).append(subnet)
+        return subnets
 
-    def _add(self, peer: PeerName, key: str, record: AttachmentRecord) -> None:
-        holder = read_attachment_key(key)[0]
+    def _claims_of(self, peer: PeerName, key: str, record: AttachmentRecord) -> list[Claim]:
         # Any subnet of a network's size may be that of a network from an earlier range.
-        cidrs = (
-            cidr
+        return [
+            Claim(peer, read_attachment_key(key)[0], record.network, cidr, record.at_ms)
             for cidr in map(cidr_of, record.addresses)
             if record.network or cidr.prefix == NETWORK_PREFIX or overlaps(cidr.subnet, self.range)
-        )
-        claims = tuple(OrderedSet(Claim(peer, holder, record.network, cidr, record.at_ms) for cidr in cidrs))
-        if claims:
-            self._by_fact[peer, key] = claims
-        # An exposed host joins a network on purpose, and an adopted endpoint has only lost the name of its network.
-        is_member = holder == EXPOSED_HOLDER or (not record.netns and Mark.FOUND in reason_of(record.why).marks)
-        for claim in claims:
-            self._by_address.setdefault(claim.cidr.address, OrderedSet()).add(claim)
-            if claim.network:
-                self._by_network.setdefault(claim.network, OrderedSet()).add(claim)
-                self._by_subnet.setdefault(claim.cidr.subnet, OrderedSet()).add(claim)
-            elif not is_member:
-                self._foreign.setdefault(claim.cidr.subnet, OrderedSet()).add(claim)
+        ]
 
-    def _remove(self, claim: Claim) -> None:
-        _discard(self._by_address, claim.cidr.address, claim)
-        _discard(self._by_network, claim.network, claim)
-        _discard(self._by_subnet, claim.cidr.subnet, claim)
-        _discard(self._foreign, claim.cidr.subnet, claim)
+    def _uses_of(self, peer: PeerName, key: str, record: AttachmentRecord) -> list[tuple[str, Subnet]]:
+        """Return the network and the subnet of each claim that keeps other networks out of that subnet."""
+        # An exposed host joins a network on purpose, and an adopted endpoint has only lost the name of its network.
+        is_adopted = not record.netns and Mark.FOUND in reason_of(record.why).marks
+        claims = self._claims_of(peer, key, record)
+        return [
+            (it.network, it.cidr.subnet)
+            for it in claims
+            if it.network or not (is_adopted or it.holder == EXPOSED_HOLDER)
+        ]
 
 
 def candidates(whole: Subnet, network: str) -> Iterator[Subnet]:
@@ -141,10 +135,3 @@ def candidates(whole: Subnet, network: str) -> Iterator[Subnet]:
 def overlaps(one: Subnet, other: Subnet) -> bool:
     """Return whether two subnets have an address in common."""
     return one.lo < other.hi and other.lo < one.hi
-
-
-def _discard(index: dict[K, OrderedSet[Claim]], key: K, claim: Claim) -> None:
-    if key in index:
-        index[key].discard(claim)
-        if not index[key]:
-            del index[key]
