@@ -26,7 +26,7 @@ def position(context: Context, peer: PeerName) -> Position:
     return last_position(context.facts, context.store, peer)
 
 
-def departed_peers(context: Context) -> OrderedSet[PeerName]:
+def departed_peers(context: Context, reached: frozenset[PeerName]) -> OrderedSet[PeerName]:
     """Return the unreachable peers that were removed or have left (`weave reset`), and are not purged yet. O(peers)."""
     facts, removed = context.facts, context.removed_peers()
     return OrderedSet(
@@ -34,7 +34,7 @@ def departed_peers(context: Context) -> OrderedSet[PeerName]:
         for peer in facts.peers()
         if peer != context.me
         and (peer in removed or facts.get(peer, home_key(), HomeRecord) is None)
-        and not context.network.reachable(peer)
+        and peer not in reached
     )
 
 

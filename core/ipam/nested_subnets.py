@@ -12,16 +12,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.context import Context
+from core.facts.derived import Index, Memo
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.ipam.ring.owned_ranges import Range
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of
 
-CACHED_MAX = 256
-"""Results of `outside` that are kept. Peers choose the ranges that they request."""
 SHOWN_MAX = 3
 """Containers that the warning names."""
 REMEDY = "to keep them apart, run 'weave set --ipalloc-default-subnet' with a subnet that contains no other"
+Use = AddressRecord | AttachmentRecord
 
 
 class NestedSubnets:
@@ -29,50 +29,29 @@ class NestedSubnets:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((AddressRecord, AttachmentRecord))
-        self._subnets_of: dict[tuple[PeerName, str], tuple[Subnet, ...]] = {}
-        self._use_counts: dict[Subnet, int] = {}
-        self._outside: dict[Range, tuple[Range, ...]] = {}
-
-    def refresh(self) -> None:
-        """Process the facts that have changed."""
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                self._record((peer, key), tuple(self._read(peer, key)))
-        self._changed_keys.clear()
+        self._in_use: Index[Subnet, Use] = Index(context.facts, (AddressRecord, AttachmentRecord), self._subnets_of)
+        self._outside = Memo(context.facts, self._find_outside)
 
     def outside(self, lo: Address, hi: Address) -> tuple[Range, ...]:
         """Return the parts of `[lo, hi)` that are in no subnet in use, ascending. Subnets with all of it do not count.
 
-        O(subnets log subnets) after a subnet has come into use or gone out of use, and otherwise O(1).
+        O(subnets log subnets), or O(1) if the range and the subnets in use are those of the last call.
         """
-        self.refresh()
-        if (lo, hi) not in self._outside:
-            if len(self._outside) >= CACHED_MAX:
-                self._outside.clear()
-            self._outside[lo, hi] = tuple(self._find_outside(lo, hi))
-        return self._outside[lo, hi]
+        return self._outside(lo, hi)
 
     def around(self, cidr: Cidr) -> Iterator[Subnet]:
         """Yield the subnets in use that contain an address and are narrower than its own, the widest first."""
-        self.refresh()
-        for prefix in range(cidr.prefix + 1, cidr.subnet.width) if self._use_counts else ():
-            if (subnet := Cidr(cidr.address, prefix).subnet) in self._use_counts:
+        for prefix in range(cidr.prefix + 1, cidr.subnet.width) if any(self._in_use) else ():
+            if (subnet := Cidr(cidr.address, prefix).subnet) in self._in_use:
                 yield subnet
 
     def warnings(self) -> tuple[str, ...]:
         """Return a warning if local interfaces are inside the subnets of others. O(interfaces in nested subnets)."""
-        self.refresh()
-        facts = self._context.facts
-        attached = {
-            subnet: None
-            for (peer, key), subnets in self._subnets_of.items()
-            if facts.get(peer, key, AttachmentRecord) is not None
-            for subnet in subnets
-        }
+        facts, in_use = self._context.facts, self._in_use
+        attached = {item for item in in_use if any(isinstance(it, AttachmentRecord) for it in in_use[item].values())}
         intruders = []
         for key, record in facts.of(self._context.me, AttachmentRecord) if attached else ():
-            own = self._subnets_of.get((self._context.me, key), ())
+            own = tuple(self._subnets_of(self._context.me, key, record))
             for cidr in _cidrs_of(record):
                 if subnet := next((item for item in self.around(cidr) if item in attached and item not in own), None):
                     intruders.append(f"{cidr} of {read_attachment_key(key)[0]} is inside {subnet}")
@@ -81,39 +60,25 @@ class NestedSubnets:
         more = f", and {len(intruders) - SHOWN_MAX} more" if len(intruders) > SHOWN_MAX else ""
         return (f"some subnets are not isolated: {', '.join(intruders[:SHOWN_MAX])}{more}; {REMEDY}",)
 
-    def _find_outside(self, lo: Address, hi: Address) -> Iterator[Range]:
-        at = lo
-        for subnet in sorted(self._use_counts):
+    def _find_outside(self, lo: Address, hi: Address) -> tuple[Range, ...]:
+        at, parts = lo, []
+        for subnet in sorted(self._in_use):
             if subnet.lo < hi and at < subnet.hi and not (subnet.lo <= lo and hi <= subnet.hi):
                 if at < subnet.lo:
-                    yield at, subnet.lo
+                    parts.append((at, subnet.lo))
                 at = subnet.hi
-        if at < hi:
-            yield at, hi
+        return (*parts, (at, hi)) if at < hi else tuple(parts)
 
-    def _read(self, peer: PeerName, key: str) -> Iterator[Subnet]:
+    def _subnets_of(self, _peer: PeerName, _key: str, record: Use) -> Iterator[Subnet]:
         """Yield the nested subnets of a fact. A single address is no subnet: there may be one for each container."""
-        facts, universe = self._context.facts, self._context.config.universe
-        lease = facts.get(peer, key, AddressRecord)
-        attachment = facts.get(peer, key, AttachmentRecord) if lease is None else None
-        for cidr in _cidrs_of(attachment) if lease is None else (Cidr(Address(lease.address), lease.prefix),):
+        universe = self._context.config.universe
+        for cidr in _cidrs_of(record):
             part = None if universe is None else universe.part_at(cidr.address)
             if part is not None and part.prefix < cidr.prefix < part.width:
                 yield cidr.subnet
 
-    def _record(self, fact: tuple[PeerName, str], subnets: tuple[Subnet, ...]) -> None:
-        for subnet in subnets:
-            if subnet not in self._use_counts:
-                self._outside.clear()
-            self._use_counts[subnet] = self._use_counts.get(subnet, 0) + 1
-        for subnet in self._subnets_of.pop(fact, ()):
-            self._use_counts[subnet] -= 1
-            if not self._use_counts[subnet]:
-                del self._use_counts[subnet]
-                self._outside.clear()
-        if subnets:
-            self._subnets_of[fact] = subnets
 
-
-def _cidrs_of(record: AttachmentRecord | None) -> Iterator[Cidr]:
-    return map(cidr_of, () if record is None else record.addresses)
+def _cidrs_of(record: Use) -> list[Cidr]:
+    if isinstance(record, AddressRecord):
+        return [Cidr(Address(record.address), record.prefix)]
+    return list(map(cidr_of, record.addresses))

@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from core.context import Context
+from core.facts.derived import Memo
+from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.removed_peers import departed_peers
 from core.facts.types import PeerRecord
@@ -22,16 +25,13 @@ TYPED_MAX = 100
 
 
 class PeerLabels:
-    """The display names of peers. Nicknames are cached until a `PeerRecord` changes."""
+    """The display names of peers."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._facts = context.facts
-        self._version: tuple[int, ...] | None = None
-        self._by_nickname: dict[str, list[PeerName]] = {}
-        self._present: dict[str, list[PeerName]] = {}
-        """For shared nicknames, the peers that have not departed, as of `_present_at`."""
-        self._present_at: tuple[int, frozenset[PeerName]] | None = None
+        self._by_nickname = Memo(context.facts, partial(_by_nickname, context.facts))
+        self._present = Memo(context.facts, partial(_present_by_nickname, context))
 
     def nickname(self, peer: PeerName) -> str:
         """Return the nickname of a peer; empty when unknown."""
@@ -45,16 +45,8 @@ class PeerLabels:
 
     def named(self, nickname: str) -> list[PeerName]:
         """Return the peers with a nickname. Departed ones count only if there is no other."""
-        self._load()
-        peers = self._by_nickname.get(nickname, [])
-        if len(peers) < 2:
-            return peers
-        state = (self._facts.revision, self._context.network.reached)
-        if self._present_at is None or state[0] != self._present_at[0] or state[1] is not self._present_at[1]:
-            self._present_at, departed = state, departed_peers(self._context)
-            shared = ((name, group) for name, group in self._by_nickname.items() if len(group) > 1)
-            self._present = {name: [peer for peer in group if peer not in departed] for name, group in shared}
-        return self._present[nickname] or peers
+        peers = self._by_nickname().get(nickname, [])
+        return peers if len(peers) < 2 else self._present(self._context.network.reached)[nickname] or peers
 
     def listed(self, peers: Iterable[str]) -> str:
         """Return a comma-separated list of display names, truncated with an ellipsis."""
@@ -68,12 +60,15 @@ class PeerLabels:
         shown = [quote(self.of(peer)) for peer in peers[:limit]]
         return glue.join([*shown, "..."] if len(peers) > limit else shown)
 
-    def _load(self) -> None:
-        version = self._facts.version(PeerRecord)
-        if version == self._version:
-            return
-        self._version = version
-        self._by_nickname = {}
-        for peer, key, record in self._facts.all(PeerRecord):
-            if record.nickname and key == peer_key():
-                self._by_nickname.setdefault(record.nickname, []).append(peer)
+
+def _by_nickname(facts: FactIndex) -> dict[str, list[PeerName]]:
+    peers: dict[str, list[PeerName]] = {}
+    for peer, key, record in facts.all(PeerRecord):
+        if record.nickname and key == peer_key():
+            peers.setdefault(record.nickname, []).append(peer)
+    return peers
+
+
+def _present_by_nickname(context: Context, reached: frozenset[PeerName]) -> dict[str, list[PeerName]]:
+    departed, groups = departed_peers(context, reached), _by_nickname(context.facts)
+    return {name: [peer for peer in group if peer not in departed] for name, group in groups.items()}

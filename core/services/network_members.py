@@ -73,7 +73,7 @@ class NetworkMembers:
     @cached_property
     def _peers(self) -> list[PeerName]:
         """The hosts that have not left the network."""
-        context, departed = self._context, departed_peers(self._context)
+        context, departed = self._context, departed_peers(self._context, self._context.network.reached)
         return sorted(peer for peer in context.facts.peers() if peer not in departed and peer not in context.excluded)
 
     @cached_property

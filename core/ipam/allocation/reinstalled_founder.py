@@ -17,7 +17,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.causes import Mark
 from core.facts.keys import founder_key, read_address_key, ring_prefix
-from core.facts.types import AddressRecord, FounderRecord, HomeRecord, RingClaim, SeedAccepted, gone, put
+from core.facts.types import AddressRecord, FounderRecord, HomeRecord, RingClaim, gone, put
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.bootstrap import Bootstrap
@@ -59,7 +59,6 @@ class Founder(Component):
         self._gossip = gossip
         self._until_ms: int | None = None
         """The end of the window, on the monotonic clock."""
-        self._seen: tuple[object, ...] = ()
 
     def facts_changed(self) -> None:
         """Record a newly founded ring, and abandon it when an older one appears. Cheap once the window has closed."""
@@ -82,10 +81,7 @@ class Founder(Component):
         if not is_as_launched or self._allocator.has_granted or context.at.mono_ms >= self._until_ms:
             self._close()
         elif self._gossip.has_caught_up and self._allocator.may_switch:
-            seen = (context.facts.version(HomeRecord, RingClaim, SeedAccepted), context.network.reached)
-            if seen != self._seen:
-                self._seen = seen
-                self._switch_if_older_ring(bootstrap)
+            self._switch_if_older_ring(bootstrap)
 
     def timer(self, _name: str) -> None:
         """Close the window, which makes the ring permanent."""

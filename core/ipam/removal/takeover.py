@@ -18,9 +18,10 @@ from dataclasses import replace
 
 from core.config import WEAVE_NET
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import node_key, takeover_key
 from core.facts.removed_peers import Position, position, retire
-from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
+from core.facts.types import NodeRecord, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
@@ -95,7 +96,7 @@ class Takeover:
         """How far their facts were known then."""
         self._back_since_ms: dict[str, int] = {}
         """The targets that are reachable, and since when, on the monotonic clock."""
-        self._seen: tuple[object, ...] = ()
+        self._count_votes = Memo(context.facts, self._find_removable)
         self._waiting: dict[RequestId, tuple[tuple[str, ...], bool]] = {}
         """Names, and whether it is forced, of each removal that waits for its turn."""
         self._automatic_targets: OrderedSet[PeerName] = OrderedSet()
@@ -191,12 +192,12 @@ class Takeover:
             self._context.mark("takeover.node-came-back")
             why = f"{self._display_names(renewed)} has registered as a new node: nothing was removed"
             self._withdraw(record, renewed, why)
-        elif not self._target_seems_alive(record) and self._votes_may_have_changed(record):
-            voters = required_voters(self._context, record.targets)
-            if ballot_of(record.nonce, record.targets, voters) != record.ballot:
+        elif not self._target_seems_alive(record):
+            group = self._count_votes(record, self._held())
+            if group is None:
                 self._context.mark("takeover.voters-changed")
                 self._publish(record)
-            elif group := removable(self._context, record, voters, self._held()):
+            elif group:
                 self._complete(record, group, ())
 
     def timer(self) -> None:
@@ -368,13 +369,12 @@ class Takeover:
             self._context.timer(TARGET_RETURNED_TIMER, None if before else BACK_MS)
         return bool(self._back_since_ms)
 
-    def _votes_may_have_changed(self, record: TakeoverRecord) -> bool:
-        """Return whether voters or answers may have changed. A takeover may wait for days, while other facts change."""
-        facts, store = self._context.facts, self._context.store
-        held = [store.head(origin) for target in record.targets for origin in store.incarnations(target)]
-        versions = facts.version(TakeoverRecord, FenceRecord, RingClaim, SeedAccepted)
-        before, self._seen = self._seen, (versions, held, facts.peers(), self._context.removed_peers(), self._held())
-        return before != self._seen
+    def _find_removable(self, record: TakeoverRecord, held: list[PeerName]) -> tuple[str, ...] | None:
+        """Return the targets that the votes allow to remove; None if the voters are no longer those of the ballot."""
+        voters = required_voters(self._context, record.targets)
+        if ballot_of(record.nonce, record.targets, voters) != record.ballot:
+            return None
+        return removable(self._context, record, voters, held)
 
     def _complete(self, record: TakeoverRecord, group: tuple[str, ...], missing: tuple[PeerName, ...]) -> None:
         """Take over all addresses of a group of targets, in one commit, so that others see all of it or nothing.

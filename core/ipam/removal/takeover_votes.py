@@ -11,17 +11,14 @@ Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (201
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from functools import partial
 
 from core.component import Component
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import fence_key, read_fence_key, takeover_key
 from core.facts.types import (
     FenceRecord,
-    LinkRecord,
-    PeerRecord,
-    RetiredRecord,
-    RingClaim,
-    SeedAccepted,
     TakeoverRecord,
     gone,
     put,
@@ -47,20 +44,15 @@ class TakeoverVotes(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._seen: tuple[object, ...] = ()
+        self._takeovers = Memo(context.facts, partial(takeovers, context))
+        self._agreed = Memo(context.facts, self._find_agreed)
 
     def facts_changed(self) -> None:
-        """Vote on new takeovers, and end the fences of those that are over. Cheap when nothing relevant has changed."""
-        facts, may_promise = self._context.facts, has_recovered(self._context)
-        seen = (
-            *facts.version(TakeoverRecord, FenceRecord, RetiredRecord, RingClaim, SeedAccepted, PeerRecord, LinkRecord),
-            may_promise,
-        )
-        if seen == self._seen:
+        """Vote on new takeovers, and end the fences of those that are over. O(their targets)."""
+        facts, active = self._context.facts, self._takeovers()
+        if not (active or facts.fences or facts.has(FenceRecord)):
             return
-        self._seen = seen
-        if may_promise:
-            active = takeovers(self._context)
+        if has_recovered(self._context):
             self._lift_fences(active)
             for taker in sorted(active):
                 if taker != self._context.me:
@@ -93,7 +85,7 @@ class TakeoverVotes(Component):
         }
         if not due:
             return
-        if ballot_of(record.nonce, record.targets, required_voters(context, record.targets)) != record.ballot:
+        if taker not in self._agreed():
             return
         incarnation = context.facts.incarnation(taker)
         assert incarnation is not None, "its record is in the fact index"
@@ -108,6 +100,14 @@ class TakeoverVotes(Component):
             incarnations = tuple(origin.incarnation for origin in origins)
             new = FenceRecord(taker, incarnation, record.ballot, incarnations, seqs, attempts.get(target, 0))
             context.write(put(fence_key(target), new))
+
+    def _find_agreed(self) -> list[PeerName]:
+        """Return the removers that compute the same voters as this host."""
+        return [
+            taker
+            for taker, record in self._takeovers().items()
+            if ballot_of(record.nonce, record.targets, required_voters(self._context, record.targets)) == record.ballot
+        ]
 
     def _lift_fences(self, active: dict[PeerName, TakeoverRecord]) -> None:
         """Delete the fences whose takeover has completed or was aborted, or whose remover was itself removed."""
@@ -201,6 +201,7 @@ def _counts(fence: FenceRecord, taker: PeerName, ballot: str, attempt: int | Non
 
 def _is_held(context: Context, target: PeerName, fence: FenceRecord) -> bool:
     """Return whether we hold as much of a target's streams as the host that gave the fence."""
+    context.facts.inputs.read(target)
     for incarnation, seq in zip(fence.incarnations, fence.seqs, strict=False):
         head = context.store.head(Origin(target, incarnation))
         is_dropped = incarnation <= context.facts.adopted(target) or context.purged.covers(target, (incarnation, seq))

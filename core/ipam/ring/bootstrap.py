@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from functools import lru_cache
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key, ring_prefix
 from core.facts.types import PeerRecord, RingClaim, SeedAccepted, SeedPromise, SeedProposal, gone, put
 from core.health.diagnostic import ReportedProblem, alarm
@@ -29,6 +30,7 @@ from core.log_level import LogLevel
 from core.mesh.connections.configured_targets import named_targets
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address, PeerName
+from crdt.fact import Change
 
 RING_REQUEST = SeedProposal(0, ())
 """The proposal by which an observer requests a ring."""
@@ -91,8 +93,9 @@ class Bootstrap:
         self.needed_since_ms: int | None = None
         """When a ring was first requested, on the monotonic clock; None if none is needed."""
         self._expected = 0
-        self._recorded_version: tuple[int, ...] | None = None
         self._awaits_copies = False
+        self._is_copy_timer_set = False
+        self._changes_to_record = Memo(context.facts, self._find_changes_to_record)
         self.membership = RingMembership(context, universe)
         """Which hosts share our ring."""
         self.ring: Ring | None = None
@@ -145,7 +148,7 @@ class Bootstrap:
     def timer(self) -> None:
         """Propose a higher round if a competing proposer has stalled, or stop waiting for copies of the decision."""
         if self._awaits_copies:
-            self._awaits_copies, self._recorded_version = False, None
+            self._awaits_copies = False
             self.step()
         if self.ring is not None or not self._is_needed:
             return
@@ -229,7 +232,7 @@ class Bootstrap:
     def stay(self) -> None:
         """Write the facts again that `leave` has deleted."""
         self.membership.is_withdrawn = False
-        self._recorded_version = None
+        self._is_copy_timer_set = False
         self.step()
 
     def _learn(self) -> None:
@@ -283,29 +286,30 @@ class Bootstrap:
         A recorded decision (`seed/decided/…`) takes precedence over any vote. Each record takes up to 9 KB, so in a
         large network most hosts wait before they write one, and surplus records are deleted.
         """
+        context = self._context
+        if not context.in_sync or self.membership.is_withdrawn:
+            return
+        if self._awaits_copies and not self._is_copy_timer_set:
+            self._is_copy_timer_set = True
+            context.timer(TIMER, COPY_AFTER_MS + context.entropy.randrange(COPY_SPREAD_MS * len(self.names)))
+        for change in self._changes_to_record(self.names, awaits_copies=self._awaits_copies):
+            context.write(change)
+
+    def _find_changes_to_record(self, names: tuple[str, ...], *, awaits_copies: bool) -> list[Change]:
         facts, me = self._context.facts, self._context.me
-        if not self._context.in_sync or self.membership.is_withdrawn:
-            return
-        seen = facts.version(SeedAccepted, SeedProposal)
-        if seen == self._recorded_version:
-            return
-        if self._awaits_copies and self._recorded_version is None:
-            spread_ms = self._context.entropy.randrange(COPY_SPREAD_MS * len(self.names))
-            self._context.timer(TIMER, COPY_AFTER_MS + spread_ms)
-        self._recorded_version = seen
         proposal = facts.get(me, self._proposal_key, SeedProposal)
-        if proposal is not None:
-            self._context.write(gone(self._proposal_key, SeedProposal))
+        changes = [] if proposal is None else [gone(self._proposal_key, SeedProposal)]
         decisions = self._decisions()
-        same = [peer for peer, names in decisions if names == self.names]
-        must_keep = len(same) < len(decisions) or me in self.names[:COPIES_WANTED]
+        same = [peer for peer, decided in decisions if decided == names]
+        must_keep = len(same) < len(decisions) or me in names[:COPIES_WANTED]
         if facts.get(me, self.decided_key, SeedAccepted) is None:
-            is_our_turn = not self._awaits_copies or (proposal is not None and proposal.value == self.names)
+            is_our_turn = not awaits_copies or (proposal is not None and proposal.value == names)
             if must_keep or (len(same) < COPIES_WANTED and is_our_turn):
-                self._context.write(put(self.decided_key, SeedAccepted(0, me, self.names)))
+                changes.append(put(self.decided_key, SeedAccepted(0, me, names)))
         elif not must_keep and me in same[COPIES_WANTED:] and self._context.is_large:
             # The lowest names keep theirs, so hosts that delete at the same time leave enough.
-            self._context.write(gone(self.decided_key, SeedAccepted))
+            changes.append(gone(self.decided_key, SeedAccepted))
+        return changes
 
     def _advance(self) -> bool:
         """Take one step as acceptor or proposer; return whether anything was written."""

@@ -119,7 +119,7 @@ class AccessList:
 
     @cached_property
     def _departed(self) -> OrderedSet[PeerName]:
-        return departed_peers(self._context)
+        return departed_peers(self._context, self._context.network.reached)
 
     @cached_property
     def _uses(self) -> dict[str, dict[str, AdmissionRecord]]:

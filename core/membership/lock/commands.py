@@ -127,7 +127,7 @@ class LockCommands(Component):
 
     def _keys_to_admit(self) -> dict[PeerName, str]:
         """Return the keys of all hosts that have not left or been removed. Raises: _Refused if one cannot sign."""
-        facts, departed = self._context.facts, departed_peers(self._context)
+        facts, departed = self._context.facts, departed_peers(self._context, self._context.network.reached)
         keys, unable = {}, []
         for peer, _, record in facts.all(PeerRecord):
             if peer in departed:

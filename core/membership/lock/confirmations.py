@@ -63,7 +63,11 @@ class Confirmations:
 
     def _unconfirmed(self) -> dict[PeerName, HostKeyRecord]:
         """Return the other members that have not published the revocations that this host knows."""
-        context, access, departed = self._context, self._access_list(), departed_peers(self._context)
+        context, access, departed = (
+            self._context,
+            self._access_list(),
+            departed_peers(self._context, self._context.network.reached),
+        )
         return {
             peer: record
             for peer, key in access.host_keys.items()

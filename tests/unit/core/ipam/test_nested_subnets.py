@@ -68,8 +68,8 @@ def test_an_allocation_reads_only_the_facts_that_have_changed(monkeypatch: pytes
         host.allocate(f"db{number}", f"10.32.{number % 100}.0/24")
     host.allocate("first")
     nested, keys = host.allocator._nested, []
-    read = nested._read
-    monkeypatch.setattr(nested, "_read", lambda peer, key: keys.append(key) or read(peer, key))
-    monkeypatch.setattr(nested, "_find_outside", None)
+    read = nested._in_use.terms_of
+    monkeypatch.setattr(nested._in_use, "terms_of", lambda peer, key, it: keys.append(key) or read(peer, key, it))
+    monkeypatch.setattr(nested._outside, "function", None)
     assert committed_reply(host, host.allocate("second")) == "10.32.100.1/12"
     assert len(keys) == 1
