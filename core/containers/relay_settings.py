@@ -16,8 +16,6 @@ from core.containers.tracker import Container, Tracker
 from core.context import Context
 from core.defaults import BUILTIN_NETWORKS, ENDPOINT, GATEWAY_NETWORK
 from core.effects import SetRelay
-from core.facts.keys import read_attachment_key
-from core.facts.types import AttachmentRecord
 from core.ordered_set import OrderedSet
 
 
@@ -42,7 +40,6 @@ class Relays(Component):
     def __init__(self, context: Context, tracker: Tracker) -> None:
         self._context = context
         self._tracker = tracker
-        self._changed_keys = context.facts.watch_keys((AttachmentRecord,))
         self._was_complete = False
         self._networks: dict[str, dict[str, Member]] = {}
         self._memberships: dict[str, dict[str, Member]] = {}
@@ -58,13 +55,10 @@ class Relays(Component):
     def facts_changed(self) -> None:
         """Push the changes. O(members of the changed containers' networks), for each relay that depends on them."""
         context, tracker = self._context, self._tracker
-        keys = tuple(self._changed_keys.get(context.me, ()))
-        self._changed_keys.clear()
         if not context.config.dns:
             return
-        for key in keys:
-            holder = read_attachment_key(key)[0]
-            if holder.startswith(ENDPOINT) and context.facts.get(context.me, key, AttachmentRecord) is None:
+        for holder in tracker.detached:
+            if holder.startswith(ENDPOINT):
                 self._pushed.pop(holder, None)
                 context.emit(SetRelay(holder, None))
         affected = OrderedSet(tracker.changed)

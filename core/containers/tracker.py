@@ -30,6 +30,7 @@ from core.events import (
     ContainerStarted,
     DockerLost,
 )
+from core.facts.derived import Index
 from core.facts.keys import (
     attachment_key,
     inventory_key,
@@ -42,6 +43,7 @@ from core.formats.versions import version_numbers
 from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
+from core.types import PeerName
 from crdt.fact import STREAM_FACTS_MAX
 
 TIMER = "containers/"
@@ -60,6 +62,7 @@ CONTAINERS_MAX = STREAM_FACTS_MAX // 4
 """The limit of containers that are tracked. A bridge has only 1,024 ports, so others can always make room."""
 EVICTED_SHARE = 16
 """One eviction frees up to this fraction of the limit, because it has to look at all containers."""
+OwnFact = AttachmentRecord | ContainerRecord
 
 
 @dataclass(slots=True)
@@ -99,7 +102,8 @@ class Tracker(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((AttachmentRecord, ContainerRecord))
+        kinds = (AttachmentRecord, ContainerRecord)
+        self._own: Index[str, OwnFact] = Index(context.facts, kinds, self._own_key, keeps_changes=True)
         published = {read_container_key(key): record for key, record in context.facts.of(context.me, ContainerRecord)}
         inventory = context.facts.get(context.me, inventory_key(), InventoryRecord)
         writer = context.config.version if inventory is None else inventory.version
@@ -122,6 +126,8 @@ class Tracker(Component):
         self._has_evicted = False
         self.changed: tuple[str, ...] = ()
         """The IDs of the containers that the last call of `facts_changed` found changed or removed."""
+        self.detached: list[str] = []
+        """The identities that it found to have lost an attachment."""
 
     @property
     def containers(self) -> Mapping[str, Container]:
@@ -242,17 +248,21 @@ class Tracker(Component):
             self._pending.add(ident)
 
     def facts_changed(self) -> None:
-        """Join the changed descriptions and attachments, and set `changed`."""
-        for key in self._changed_keys.get(self._context.me, ()):
+        """Join the changed descriptions and attachments, and set `changed` and `detached`."""
+        keys = self._own.take_changes()
+        for key in keys:
             if ident := read_container_key(key) or self._by_holder.get(read_attachment_key(key)[0], ""):
                 self._pending.add(ident)
-        self._changed_keys.clear()
+        self.detached = [read_attachment_key(key)[0] for key in keys if key not in self._own]
         changed, self._pending = self._pending, OrderedSet()
         for ident in changed:
             if ident in self._containers:
                 self._join(ident, self._containers[ident])
         sidecars = [ident for ident, owner in self._sidecars.items() if owner in changed] if changed else ()
         self.changed = tuple(dict.fromkeys((*changed, *sidecars)))
+
+    def _own_key(self, peer: PeerName, key: str, _record: OwnFact) -> tuple[str, ...]:
+        return (key,) if peer == self._context.me else ()
 
     def _entry(self, ident: str) -> Container | None:
         """Return a container whose description may still be on its way; None if there is no room."""
