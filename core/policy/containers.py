@@ -9,7 +9,9 @@ from __future__ import annotations
 from core.config import WEAVE_NET
 from core.context import Context
 from core.events import RemotePod, RemotePodsListed
-from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, read_turn_key, underlay_key
+from core.facts.derived import Index
+from core.facts.index import FactId
+from core.facts.keys import node_key, read_attachment_key, read_turn_key
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.mesh.transports.underlay_and_mtu import addresses_of
@@ -22,59 +24,50 @@ from core.policy.verdicts import NamedPort
 from core.policy.workloads import container_of, workload_of
 from core.types import Address, PeerName, address_of, cidr_of, subnet_of
 
+Described = AttachmentRecord | WorkloadRecord | UnderlayRecord
+
 
 class Containers:
-    """Watches the facts about containers."""
+    """Follows the facts about containers."""
 
     def __init__(self, context: Context, tables: Tables) -> None:
         self._context = context
         self._tables = tables
-        kinds = (AttachmentRecord, WorkloadRecord, NodeRecord, UnderlayRecord, TurnRecord)
-        self._changed_keys = context.facts.watch_keys(kinds)
-        self._attachments: dict[WorkloadId, dict[str, AttachmentRecord]] = {}
+        facts, kinds = context.facts, (AttachmentRecord, WorkloadRecord, UnderlayRecord)
+        self._by_container: Index[WorkloadId, Described] = Index(facts, kinds, _container_of, keeps_changes=True)
+        self._by_key: Index[FactId, NodeRecord | TurnRecord] = Index(
+            facts, (NodeRecord, TurnRecord), lambda peer, key, _record: [(peer, key)], keeps_changes=True
+        )
 
     @property
     def has_changes(self) -> bool:
         """Whether facts about containers have changed since `refresh`."""
-        return bool(self._changed_keys)
+        return bool(self._by_container.changes or self._by_key.changes)
 
     def refresh(self) -> None:
         """Process changed facts."""
-        facts, changed = self._context.facts, OrderedSet[WorkloadId]()
-        for peer, keys in self._changed_keys.items():
-            attached = facts.of(peer, AttachmentRecord) if node_key() in keys else ()
-            changed.add_all((peer, read_attachment_key(key)[0]) for key, _ in attached)
-            for key in keys:
-                if (address := read_turn_key(key)) is not None:
-                    turn = facts.get(peer, key, TurnRecord)
-                    counter = None if turn is None else (turn.turn, read_attachment_key(turn.holder)[0])
-                    self._tables.set_turn(peer, address, counter)
-                    continue
-                if key == underlay_key():
-                    container = EXPOSED[0]
-                elif not key.startswith(ATTACHMENT_PREFIX):
-                    container = container_of(key)
-                else:
-                    container = read_attachment_key(key)[0]
-                    interfaces = self._attachments.setdefault((peer, container), {})
-                    interfaces.pop(key, None)
-                    record = facts.get(peer, key, AttachmentRecord)
-                    if record is not None:
-                        interfaces[key] = record
-                        # For a host without such containers, the range may be an ordinary external network.
-                        if record.network and peer == self._context.me:
-                            self._add_networks(record)
-                if container:
-                    changed.add((peer, container))
-        self._changed_keys.clear()
-        for workload_id in changed:
-            self._tables.set_workload(
-                workload_id, self._workload(workload_id), is_local=workload_id[0] == self._context.me
-            )
+        facts, changed = self._context.facts, OrderedSet(self._by_container.take_changes())
+        for peer, key in self._by_key.take_changes():
+            if key == node_key():
+                changed.add_all((peer, read_attachment_key(it)[0]) for it, _ in facts.of(peer, AttachmentRecord))
+            elif (address := read_turn_key(key)) is not None:
+                turn = facts.get(peer, key, TurnRecord)
+                counter = None if turn is None else (turn.turn, read_attachment_key(turn.holder)[0])
+                self._tables.set_turn(peer, address, counter)
+        for container in changed:
+            is_local = container[0] == self._context.me
+            # For a host without such containers, the range may be an ordinary external network.
+            for record in self._interfaces(container).values() if is_local else ():
+                if record.network:
+                    self._add_networks(record)
+            self._tables.set_workload(container, self._workload(container), is_local=is_local)
 
     def interfaces_of(self, container: WorkloadId) -> tuple[AttachmentId, ...]:
         """Return a container's interfaces, including those that do not exist in the kernel yet."""
-        return tuple(map(read_attachment_key, self._attachments.get(container, ())))
+        return tuple(map(read_attachment_key, self._interfaces(container)))
+
+    def _interfaces(self, container: WorkloadId) -> dict[str, AttachmentRecord]:
+        return {key: it for (_, key), it in self._by_container[container].items() if isinstance(it, AttachmentRecord)}
 
     def _add_networks(self, record: AttachmentRecord) -> None:
         """Add the range of the named networks, and the subnet that a network has kept from an earlier range."""
@@ -85,9 +78,8 @@ class Containers:
                 self._tables.add_network(cidr.subnet)
 
     def _workload(self, container: WorkloadId) -> Workload | None:
-        interfaces = self._attachments.get(container)
+        interfaces = self._interfaces(container)
         if not interfaces:
-            self._attachments.pop(container, None)
             return None
         addresses = {cidr_of(text).address: None for record in interfaces.values() for text in record.addresses}
         ascending = tuple(sorted(addresses))
@@ -112,6 +104,13 @@ def set_remote_pods(tables: Tables, event: RemotePodsListed) -> None:
         tables.set_workload((WEAVE_NET, address), None)
     for pod in event.pods:
         tables.set_workload((WEAVE_NET, pod.address), _labelled(pod, (address_of(pod.address),), event.cluster))
+
+
+def _container_of(peer: PeerName, key: str, record: Described) -> tuple[WorkloadId, ...]:
+    if isinstance(record, UnderlayRecord):
+        return ((peer, EXPOSED[0]),)
+    container = read_attachment_key(key)[0] if isinstance(record, AttachmentRecord) else container_of(key)
+    return ((peer, container),) if container else ()
 
 
 def _labelled(record: WorkloadRecord | RemotePod, addresses: tuple[Address, ...], cluster: str) -> Workload:

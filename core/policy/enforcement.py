@@ -23,6 +23,7 @@ from core.events import (
     PolicySet,
     RemotePodsListed,
 )
+from core.facts.derived import Memo
 from core.facts.keys import attachment_key, enforced_key, node_key
 from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord
 from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
@@ -37,7 +38,7 @@ from core.policy.forwarding import may_forward, requests_forwarding
 from core.policy.model import Policy
 from core.policy.registry import PolicyId, PolicyRegistry
 from core.policy.status import PolicyState
-from core.types import RequestId, address_text, cidr_of
+from core.types import PeerName, RequestId, address_text, cidr_of
 
 REPORT_TIMER = "policy/report"
 REPORT_MS = 2_000
@@ -71,8 +72,7 @@ class Enforcement(Component):
         self._containers: Containers | None = None
         self._firewall: EgressFirewall | None = None
         self._is_report_due = False
-        self._writer_state: tuple[object, ...] = ()
-        self._writes = False
+        self._is_writer = Memo(context.facts, self._is_first)
 
     @property
     def is_active(self) -> bool:
@@ -87,11 +87,7 @@ class Enforcement(Component):
 
     def is_writer(self) -> bool:
         """Return whether this host copies the policies of its Kubernetes cluster into facts. O(nodes) after changes."""
-        context = self._context
-        state = (context.nodes, context.network.reached, context.facts.version(NodeRecord))
-        if state != self._writer_state:
-            self._writer_state, self._writes = state, self._is_first()
-        return self._writes
+        return self._is_writer(self._context.nodes, self._context.network.reached)
 
     def take_change(self) -> PolicyChange | None:
         """Return what has changed in the tables since the last call; None if nothing has."""
@@ -195,14 +191,14 @@ class Enforcement(Component):
         record = self._context.publisher.get(enforced_key(), EnforcedRecord)
         return "" if record is None else record.digest
 
-    def _is_first(self) -> bool:
+    def _is_first(self, nodes: tuple[str, ...], reached: frozenset[PeerName]) -> bool:
         """Return whether this host has the lowest peer name among the reachable nodes of its cluster."""
         context = self._context
-        own = context.facts.get(context.me, node_key(), NodeRecord) if context.nodes else None
+        own = context.facts.get(context.me, node_key(), NodeRecord) if nodes else None
         if own is None:
             return False
         others = (peer for peer, _, node in context.facts.all(NodeRecord) if node.cluster == own.cluster)
-        return not any(peer < context.me and context.network.reachable(peer) for peer in others)
+        return not any(peer < context.me and peer in reached for peer in others)
 
     def _refresh(self, *, is_all: bool) -> None:
         """Recompile after changes, and mark the affected interfaces for reconciliation."""

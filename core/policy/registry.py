@@ -15,6 +15,7 @@ from typing import Any
 from core.context import Context
 from core.events import PoliciesListed, PolicyRemove, PolicySet
 from core.facts.definitions import title_of
+from core.facts.index import FactId
 from core.facts.keys import node_key, policy_key
 from core.facts.policy_copies import TOO_LARGE, fits, is_placeholder, packed, unpacked
 from core.facts.priorities import Priority
@@ -73,7 +74,8 @@ class PolicyRegistry:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((PolicyRecord,))
+        self._changed_facts: OrderedSet[FactId] = OrderedSet()
+        context.facts.subscribe((PolicyRecord,), lambda fact, _record, _is_added: self._changed_facts.add(fact))
         self._cluster = ""
         """Identity of the Kubernetes cluster of this host; empty if it is no node, or does not know yet."""
         self._records: dict[str, dict[PeerName, PolicyRecord]] = {}
@@ -106,18 +108,17 @@ class PolicyRegistry:
         if cluster != self._cluster:
             self._cluster = cluster
             self._stale.add_all((*self._records, *(self._listed or ())))
-        for peer, keys in self._changed_keys.items():
-            for key in keys:
-                record = self._context.facts.get(peer, key, PolicyRecord)
-                if record is not None and 0 < record.revision < REVISION_MAX:
-                    if record.author == KUBERNETES and not record.cluster:
-                        # Version 0.2.0 does not write it.
-                        record = replace(record, cluster=self._cluster_of(peer))
-                    self._records.setdefault(key, {})[peer] = unpacked(record)
-                else:
-                    self._forget(peer, key)
-                self._stale.add(key)
-        self._changed_keys.clear()
+        for peer, key in self._changed_facts:
+            record = self._context.facts.get(peer, key, PolicyRecord)
+            if record is not None and 0 < record.revision < REVISION_MAX:
+                if record.author == KUBERNETES and not record.cluster:
+                    # Version 0.2.0 does not write it.
+                    record = replace(record, cluster=self._cluster_of(peer))
+                self._records.setdefault(key, {})[peer] = unpacked(record)
+            else:
+                self._forget(peer, key)
+            self._stale.add(key)
+        self._changed_facts.clear()
         stale, self._stale = self._stale, OrderedSet()
         for key in stale:
             self._drop_republished(key)
