@@ -19,6 +19,7 @@ from core.defaults import COPIED_RECORDS, EXTERN
 from core.dns.records import EXPORTED, IMPORTED
 from core.facts.causes import Cause
 from core.facts.definitions import change_for, is_valid, published, title_of
+from core.facts.derived import Memo
 from core.facts.record_register import REMOVED_MAX, Definition, RecordRegister, is_from_kubernetes, value_of
 from core.facts.types import Body, NameRecord, PolicyRecord, PortRecord, ServiceRecord, TextRecord, parse
 from core.health.diagnostic import ReportedProblem, warning
@@ -55,7 +56,7 @@ class LostRecords:
         self._context = context
         self._lost: dict[tuple[str, str], _Loss] = {}
         """By `_identity`."""
-        self._seen: tuple[int, ...] = ()
+        self._published = Memo(context.facts, self._find_published)
 
     def discarded(self, old: Stream) -> None:
         """Handle a stream that was replaced or dropped. O(its facts), and O(hosts) for each lost definition."""
@@ -80,15 +81,11 @@ class LostRecords:
 
     def facts_changed(self) -> None:
         """Stop reporting the records that are back, or were lost long ago. O(1) without any."""
-        facts, now_ms = self._context.facts, self._context.at.mono_ms
-        if not self._lost:
-            return
-        self._lost = {identity: loss for identity, loss in self._lost.items() if now_ms < loss.until_ms}
-        if self._seen != (version := facts.version(*KINDS)):
-            self._seen = version
-            for kind in KINDS:
-                for _, key, body in facts.all(kind):
-                    self._lost.pop(_identity(key, body), None)
+        if self._lost:
+            back, now_ms = self._published(frozenset(self._lost)), self._context.at.mono_ms
+            self._lost = {
+                item: loss for item, loss in self._lost.items() if item not in back and now_ms < loss.until_ms
+            }
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield a warning for each host that has lost records."""
@@ -98,6 +95,10 @@ class LostRecords:
             message = f"{name} was restored from a backup or reinstalled, so the network no longer has {listed}"
             advice = f"add those that you still need again on {name}; this warning ends after a day"
             yield warning(Problem.RECORDS_LOST, "agent", message, advice, subject=name)
+
+    def _find_published(self, identities: frozenset[tuple[str, str]]) -> frozenset[tuple[str, str]]:
+        facts = self._context.facts
+        return identities.intersection(_identity(key, body) for kind in KINDS for _, key, body in facts.all(kind))
 
     def _removal_count(self) -> int:
         """Count the known removals. Below their limit, no host has discarded one, so a copy cannot undo any."""
@@ -134,7 +135,7 @@ class LostRecords:
     def _report(self, peer: PeerName, key: str, body: Body | None) -> None:
         context, text = self._context, _description(key, body)
         if text and len(self._lost) < REPORTED_MAX:
-            self._lost[_identity(key, body)], self._seen = _Loss(text, peer, context.at.mono_ms + REPORTED_MS), ()
+            self._lost[_identity(key, body)] = _Loss(text, peer, context.at.mono_ms + REPORTED_MS)
             context.log(LogLevel.WARNING, f"{text} was lost when {PeerLabels(context).of(peer)} lost its state")
 
 

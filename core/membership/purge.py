@@ -62,8 +62,6 @@ class Purge(Component):
         self._allocator = allocator
         self._check_ms = min(CHECK_MS, context.config.purge_ms // 4)
         self._is_checking = False
-        self._changed = (context.facts.watch(PeerRecord), context.facts.watch(HomeRecord))
-        self._changed[0].add_all(context.facts.peers())
         self._silent: dict[PeerName, tuple[Position, int]] = {}
         """Departed peers: their last position, and since when it is known, on the monotonic clock."""
         self._own_entry: Position | None = None
@@ -74,15 +72,9 @@ class Purge(Component):
     def facts_changed(self) -> None:
         """Start the checks when the first peer departs, and return to the network if this host was purged."""
         context, facts = self._context, self._context.facts
-        if not self._is_checking and (
-            context.purged
-            or facts.has(RetiredRecord)
-            or any(self._has_left(peer) for peers in self._changed for peer in peers)
-        ):
+        if not self._is_checking and (context.purged or facts.has(RetiredRecord) or self._has_anyone_left()):
             self._is_checking = True
             context.timer(TIMER, self._check_ms)
-        for peers in self._changed:
-            peers.clear()
         entry = context.purged.get(context.me)
         if entry != self._own_entry and (record := facts.get(context.me, peer_key(), PeerRecord)) is not None:
             self._own_entry = entry
@@ -109,6 +101,11 @@ class Purge(Component):
                 self._merge_claims(space, members)
 
     # Who is purged, when, and by whom.
+
+    def _has_anyone_left(self) -> bool:
+        """Count first, because a thousand hosts join one by one."""
+        facts = self._context.facts
+        return facts.writer_count(HomeRecord) < len(facts.peers()) and any(map(self._has_left, facts.peers()))
 
     def _has_left(self, peer: PeerName) -> bool:
         return peer != self._context.me and self._context.facts.get(peer, home_key(), HomeRecord) is None

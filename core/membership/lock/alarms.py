@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from functools import partial
 
 from core.context import Context
 from core.defaults import DATA_DIRECTORY
+from core.facts.derived import Memo
+from core.facts.index import FactIndex
 from core.facts.types import HostKeyRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
@@ -44,26 +47,18 @@ class LockAlarms:
         self._context = context
         self._sessions = sessions
         self._labels = PeerLabels(context)
-        self._seen: tuple[int, ...] = ()
-        self._shared: dict[str, list[PeerName]] = {}
-        """The host keys that several peers have published."""
+        self._shared = Memo(context.facts, partial(_peers_with_one_key, context.facts))
         self._reachable_since_ms: dict[PeerName, int] = {}
-        """For those peers, on the monotonic clock."""
+        """For the peers that share a key, on the monotonic clock."""
         self._revokers: OrderedSet[str] = OrderedSet()
         """The keys of the members that have rejected this host as revoked. It never receives the revocation itself."""
 
     def facts_changed(self) -> None:
         """Track the peers that share a key."""
         context, before = self._context, self._reachable_since_ms
-        if (version := context.facts.version(HostKeyRecord)) != self._seen:
-            self._seen = version
-            holders: dict[str, list[PeerName]] = {}
-            for peer, _, record in context.facts.all(HostKeyRecord):
-                holders.setdefault(record.key, []).append(peer)
-            self._shared = {key: peers for key, peers in holders.items() if len(peers) > 1}
         self._reachable_since_ms = {
             peer: before.get(peer, context.at.mono_ms)
-            for peers in self._shared.values()
+            for peers in self._shared()
             for peer in peers
             if context.network.reachable(peer)
         }
@@ -80,7 +75,7 @@ class LockAlarms:
             yield THIS_HOST_REVOKED
         if access.is_locked and not config.has_password:
             yield NO_PASSWORD
-        for peers in self._shared.values():
+        for peers in self._shared():
             if len(running := list(filter(self._is_running, peers))) > 1:
                 text = (
                     f"these hosts have the same host key, so revoking one revokes all: {self._labels.listed(running)}"
@@ -102,3 +97,11 @@ class LockAlarms:
         now_ms = self._context.at.mono_ms
         is_lasting = now_ms - self._reachable_since_ms.get(peer, now_ms) >= HELD_LINKS_MS
         return peer == self._context.me or peer in self._sessions.links or is_lasting
+
+
+def _peers_with_one_key(facts: FactIndex) -> list[list[PeerName]]:
+    """Return each group of several peers that have published the same host key."""
+    holders: dict[str, list[PeerName]] = {}
+    for peer, _, record in facts.all(HostKeyRecord):
+        holders.setdefault(record.key, []).append(peer)
+    return [peers for peers in holders.values() if len(peers) > 1]
