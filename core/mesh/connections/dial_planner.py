@@ -98,7 +98,7 @@ class DialPlanner:
             reported=self._reported,
             remembered=self._remembered,
             sessions=sessions.by_peer(),
-            links=dict(sessions.own_links.all()),
+            links=sessions.own_links.all(),
             reached=context.network.reached,
             selected=self.selected,
             served=self.served,
@@ -142,6 +142,6 @@ class DialPlanner:
 
     def _release_links(self, separated: Peers) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""
-        for peer, _ in self._sessions.own_links.all() if separated else ():
+        for peer in self._sessions.own_links.all() if separated else ():
             if peer in separated and peer not in self._sessions.links:
                 self._context.timer(HOLD + peer, 0)

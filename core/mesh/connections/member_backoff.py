@@ -105,7 +105,7 @@ class MemberBackoff:
         if target in self._dialling:
             return self._dialling.pop(target)
         # `reauthentication` dials the address of an existing link again.
-        links = self._sessions.own_links.all() if self._context.config.dials_shared_subnets else ()
+        links = self._sessions.own_links.all().items() if self._context.config.dials_shared_subnets else ()
         peers = tuple(peer for peer, link in links if link.by_shared_subnet and link.address == target)
         if not peers or self._has_target(host_port_of(target)):
             return ANY_PEER

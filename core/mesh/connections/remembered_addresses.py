@@ -116,7 +116,7 @@ class RememberedAddresses:
             if peer not in kept:
                 context.publisher.withdraw(subnet_peer_key(peer), SubnetPeerRecord)
         is_translated = is_behind_nat(facts, context.me)
-        for peer, link in self._links.all():
+        for peer, link in self._links.all().items():
             if not (link.by_shared_subnet or is_translated) or (peer not in kept and len(kept) >= PEERS_MAX):
                 continue
             host = link.address.rpartition(":")[0].strip("[]")

@@ -7,13 +7,17 @@ kernel is reconciled. `overlay_objects` computes the objects; it is a pure funct
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from itertools import zip_longest
 from types import MappingProxyType
+from typing import NamedTuple
 
 from core.component import Component
 from core.config import Config
 from core.context import Context
 from core.defaults import DNS_SERVER_DEVICE, MTU_MIN_IPV6, SLEEVE_DEVICE
+from core.facts.derived import Memo
+from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.kernel.objects import (
@@ -47,31 +51,36 @@ because kernels drop packets with a multicast source (RFC 1122 §3.2.1.3). 0.0.0
 source."""
 
 
+class _Neighbours(NamedTuple):
+    """The address with the overlay port, and the transport, of each neighbour; also of held and silent links."""
+
+    addresses: Mapping[PeerName, HostPort]
+    transports: Mapping[PeerName, str]
+
+
 class Overlay(Component):
     """The desired forwarding state of this host's kernel."""
 
     def __init__(self, context: Context, mesh: Mesh) -> None:
         self._context = context
         self._mesh = mesh
-        self._addresses: dict[PeerName, HostPort] = {}
-        self._transports: dict[PeerName, str] = {}
-        self._links_seen: tuple[int, ...] | None = None
+        self._neighbours = Memo(context.facts, partial(_neighbours_of, context.facts))
         self._direct: dict[PeerName, PeerName] = {}
         self._seen: tuple[object, ...] = ()
 
     def facts_changed(self) -> None:
         """Trigger reconciliation if any input of the forwarding state has changed."""
-        mesh, addresses = self._mesh, self.neighbour_addresses()
+        mesh, neighbours = self._mesh, self._current_neighbours()
         policies = mesh.transport_selection.link_policies
         routes = (mesh.topology.graph, mesh.topology.fallback, mesh.sessions.own_links.is_sparse)
-        seen = (mesh.short_ids.of_peers(), *routes, addresses, self._transports, policies, mesh.in_sync)
+        seen = (mesh.short_ids.of_peers(), *routes, neighbours, policies, mesh.in_sync)
         direct = self._direct_hops()
         if direct != self._direct or any(new is not old for new, old in zip_longest(seen, self._seen)):
             self._seen, self._direct = seen, direct
             self._context.kernel.dirty(EXPOSED)
 
     def desired_objects(self) -> Iterable[KernelObject]:
-        mesh, addresses = self._mesh, self.neighbour_addresses()
+        mesh, neighbours = self._mesh, self._current_neighbours()
         next_hops, trees, fallback = mesh.topology.next_hops, mesh.topology.trees, mesh.topology.fallback
         if fallback is not None:
             next_hops, trees = fallback.next_hops(self._context.me, next_hops), fallback.trees(self._context.me, trees)
@@ -80,9 +89,9 @@ class Overlay(Component):
             mesh.short_ids.mine(),
             mesh.short_ids.of_peers(),
             {**next_hops, **self._direct_hops()},
-            addresses,
+            neighbours.addresses,
             trees,
-            transports=self._transports,
+            transports=neighbours.transports,
             link_policies=mesh.transport_selection.link_policies,
         )
         if mesh.sessions.own_links.is_sparse:
@@ -95,33 +104,28 @@ class Overlay(Component):
         will not know about it.
         """
         sessions = self._mesh.sessions
-        working = self._transports if sessions.own_links.is_sparse else ()
+        working = self._current_neighbours().transports if sessions.own_links.is_sparse else ()
         return {peer: peer for peer in working if sessions.own_links.is_private(peer) and peer in sessions.links}
 
     def neighbour_addresses(self) -> Mapping[PeerName, HostPort]:
-        """Return the address and overlay port of each neighbour, also of held and silent links.
+        """Return the address and overlay port of each neighbour, also of held and silent links."""
+        return self._current_neighbours().addresses
 
-        The same object is returned until the contents change.
-        """
-        facts, links = self._context.facts, self._mesh.sessions.own_links
-        version = (facts.version_of_ours(LinkRecord), links.private_version, *facts.version(PeerRecord))
-        if version == self._links_seen:
-            return self._addresses
-        self._links_seen = version
-        addresses: dict[PeerName, HostPort] = {}
-        transports: dict[PeerName, str] = {}
-        for peer, record in links.all():
-            known = facts.get(peer, peer_key(), PeerRecord)
-            host, _, _ = record.address.rpartition(":")
-            if known is not None and (record.established or is_silent(record)):
-                addresses[peer] = HostPort(host.strip("[]"), known.port + 1)
-                if record.transport:
-                    transports[peer] = record.transport
-        if addresses != self._addresses:
-            self._addresses = addresses
-        if transports != self._transports:
-            self._transports = transports
-        return self._addresses
+    def _current_neighbours(self) -> _Neighbours:
+        return self._neighbours(self._mesh.sessions.own_links.all())
+
+
+def _neighbours_of(facts: FactIndex, links: Mapping[PeerName, LinkRecord]) -> _Neighbours:
+    addresses: dict[PeerName, HostPort] = {}
+    transports: dict[PeerName, str] = {}
+    for peer, record in links.items():
+        known = facts.get(peer, peer_key(), PeerRecord)
+        host, _, _ = record.address.rpartition(":")
+        if known is not None and (record.established or is_silent(record)):
+            addresses[peer] = HostPort(host.strip("[]"), known.port + 1)
+            if record.transport:
+                transports[peer] = record.transport
+    return _Neighbours(addresses, transports)
 
 
 def overlay_objects(

@@ -14,11 +14,13 @@ from functools import lru_cache
 
 from core.component import Component
 from core.context import Context
+from core.facts.index import FactId
 from core.facts.keys import read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
+from core.ordered_set import OrderedSet
 from core.types import PeerName
 
 ADDRESSES_MAX = 8
@@ -32,22 +34,23 @@ class PeerAddresses(Component):
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._changed_keys = context.facts.watch_keys((LinkRecord, PeerRecord)) if context.config.guards_ports else {}
+        self._changed: OrderedSet[FactId] = OrderedSet()
+        if context.config.guards_ports:
+            context.facts.subscribe((LinkRecord, PeerRecord), lambda fact, _record, _is_added: self._changed.add(fact))
         self._addresses: dict[PeerName, tuple[str, ...]] = {}
         self._rules: AgentPortFirewall | None = None
 
     def facts_changed(self) -> None:
         """Read the links that have changed."""
-        for writer, keys in self._changed_keys.items():
-            for key in keys:
-                record = self._context.facts.get(writer, key, LinkRecord)
-                if record is not None:
-                    self._add(read_link_key(key), _ip_address(record.address.rpartition(":")[0]))
+        for writer, key in self._changed:
+            record = self._context.facts.get(writer, key, LinkRecord)
+            if record is not None:
+                self._add(read_link_key(key), _ip_address(record.address.rpartition(":")[0]))
             if self._context.is_purged(writer) and writer in self._addresses:
                 del self._addresses[writer]
                 self._rules = None
                 self._context.kernel.dirty(EXPOSED)
-        self._changed_keys.clear()
+        self._changed.clear()
 
     def desired_objects(self) -> Iterable[KernelObject]:
         if not self._context.config.guards_ports:

@@ -97,7 +97,7 @@ class Gossip(Component):
         self._own_announced = (context.facts.me, context.store.seq(context.facts.me))
         self._announced_count = 0
         self._pending = PendingRequests()
-        self._own_links_version = 0
+        self._own_links: Mapping[PeerName, LinkRecord] = {}
         self._is_retry_armed = False
         self._comparing: OrderedSet[LinkId] = OrderedSet()
         self._to_catch_up: dict[LinkId, dict[Origin, int]] = {}
@@ -143,11 +143,10 @@ class Gossip(Component):
 
     def facts_changed(self) -> None:
         """Stop waiting for responses over a link that has just failed, perhaps in one direction only."""
-        own_links = self._sessions.own_links
-        version = self._context.facts.version_of_ours(LinkRecord)
-        if version == self._own_links_version:
+        own_links = self._sessions.own_links.all()
+        if own_links is self._own_links:
             return
-        self._own_links_version = version
+        self._own_links = own_links
         silent = frozenset(link for link, peer in self._neighbours.items() if is_silent(own_links.get(peer)))
         self._pending.unreliable = silent
         if silent:

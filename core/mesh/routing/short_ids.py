@@ -10,8 +10,11 @@ back, it recovers the ID from its own kernel, or from the records that other hos
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 
 from core.context import Context
+from core.facts.derived import Memo
+from core.facts.index import FactIndex
 from core.facts.keys import short_id_key
 from core.facts.types import ShortIdRecord, put
 from core.persistence.previous_incarnations import previous_facts
@@ -23,24 +26,11 @@ class ShortIds:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._seen: tuple[int, ...] | None = None
-        self._by_peer: dict[PeerName, ShortId] = {}
+        self.of_peers = Memo(context.facts, partial(short_ids_of_peers, context.facts))
         self._changes = context.facts.watch(ShortIdRecord)
         self._changes.add(context.me)
         self._own_id: ShortId | None = None
         self._in_kernel: int | None = None
-
-    def of_peers(self) -> Mapping[PeerName, ShortId]:
-        """Return the short ID of every peer that has one. O(peers) if one has changed."""
-        version = self._context.facts.version(ShortIdRecord)
-        if version != self._seen:
-            self._seen = version
-            owners: dict[int, PeerName] = {}
-            for peer, _, record in self._context.facts.all(ShortIdRecord):
-                if is_short_id(record.short_id):
-                    owners.setdefault(record.short_id, peer)
-            self._by_peer = {peer: ShortId(number) for number, peer in sorted(owners.items())}
-        return self._by_peer
 
     def mine(self) -> ShortId | None:
         """Return this host's short ID; None if it has none.
@@ -88,6 +78,15 @@ class ShortIds:
         """Return this host's short ID from its last incarnation that had one, as far as other hosts know it."""
         short_ids = [body.short_id for _, body in previous_facts(self._context) if isinstance(body, ShortIdRecord)]
         return short_ids[-1] if short_ids else None
+
+
+def short_ids_of_peers(facts: FactIndex) -> Mapping[PeerName, ShortId]:
+    """Return the short ID of every peer that has one. O(peers)."""
+    owners: dict[int, PeerName] = {}
+    for peer, _, record in facts.all(ShortIdRecord):
+        if is_short_id(record.short_id):
+            owners.setdefault(record.short_id, peer)
+    return {peer: ShortId(number) for number, peer in sorted(owners.items())}
 
 
 def is_short_id(value: int) -> bool:

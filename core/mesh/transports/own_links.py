@@ -7,9 +7,10 @@ ends, and carries only the traffic between them. Private links reduce the amount
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Mapping
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import link_key, read_link_key
 from core.facts.types import LinkRecord, gone, put
 from core.types import PeerName
@@ -23,7 +24,8 @@ class OwnLinks:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._private: dict[PeerName, LinkRecord] = {}
+        self._private: Mapping[PeerName, LinkRecord] = {}
+        self._all = Memo(context.facts, self._with_published)
         self.is_sparse = False
         """The network is large, so a new connection is private at first."""
         self.private_version = 0
@@ -41,9 +43,9 @@ class OwnLinks:
     def published(self) -> dict[PeerName, LinkRecord]:
         return {read_link_key(key): record for key, record in self._context.facts.of(self._context.me, LinkRecord)}
 
-    def all(self) -> Iterator[tuple[PeerName, LinkRecord]]:
-        yield from self.published().items()
-        yield from self._private.items()
+    def all(self) -> Mapping[PeerName, LinkRecord]:
+        """Return the published and the private records. It is the same object until one of them changes."""
+        return self._all(self._private)
 
     def put(self, peer: PeerName, record: LinkRecord) -> None:
         """Set a record. It stays private or published, as it was.
@@ -54,13 +56,14 @@ class OwnLinks:
         """
         starts_private = self.is_sparse or (not record.established and len(self._context.facts.peers()) > TINY_MAX)
         if self.is_private(peer) or (starts_private and self.get(peer) is None):
-            self._private[peer] = record
+            self._private = {**self._private, peer: record}
             self.private_version += 1
         else:
             self._context.write(put(link_key(peer), record))
 
     def remove(self, peer: PeerName) -> None:
-        if self._private.pop(peer, None) is not None:
+        if self.is_private(peer):
+            self._drop_private(peer)
             self.private_version += 1
         elif self.get(peer) is not None:
             self._context.write(gone(link_key(peer), LinkRecord))
@@ -68,11 +71,18 @@ class OwnLinks:
     def publish(self, peer: PeerName) -> None:
         """Publish a link if it is private."""
         if self.is_private(peer):
-            self._context.write(put(link_key(peer), self._private.pop(peer)))
+            self._context.write(put(link_key(peer), self._private[peer]))
+            self._drop_private(peer)
 
     def withdraw(self, peer: PeerName) -> None:
         """Make a connection private, if it is published."""
         record = self.get(peer)
         if record is not None and not self.is_private(peer):
             self.remove(peer)
-            self._private[peer] = record
+            self._private = {**self._private, peer: record}
+
+    def _drop_private(self, peer: PeerName) -> None:
+        self._private = {other: record for other, record in self._private.items() if other != peer}
+
+    def _with_published(self, private: Mapping[PeerName, LinkRecord]) -> Mapping[PeerName, LinkRecord]:
+        return {**self.published(), **private}

@@ -67,7 +67,7 @@ class PathChanges(Component):
         self._paths: dict[PeerName, str] | None = None
         """The paths that were up at the last comparison; None before the first."""
         self._hops: Mapping[PeerName, PeerName] = {}
-        self._link_versions: tuple[int, int] | None = None
+        self._links: Mapping[PeerName, LinkRecord] = {}
         self._members: tuple[PeerName, ...] = ()
 
     def facts_changed(self) -> None:
@@ -75,10 +75,9 @@ class PathChanges(Component):
         context = self._context
         self._forget_purged()
         lines = [*self._end_windows()] if self._flapping else []
-        hops = context.network.next_hops
-        versions = context.facts.version_of_ours(LinkRecord), self._transports.own_links.private_version
-        if hops is not self._hops or versions != self._link_versions:
-            self._hops, self._link_versions = hops, versions
+        hops, links = context.network.next_hops, self._transports.own_links.all()
+        if hops is not self._hops or links is not self._links:
+            self._hops, self._links = hops, links
             lines += self._compare(self._read_paths())
         for level, text in lines[:LINES_AT_ONCE_MAX]:
             context.log(level, text)

@@ -36,7 +36,7 @@ def test_private_link_comes_and_goes_without_a_fact() -> None:
     links.is_sparse = True
     links.put(HIGH, PENDING)
     links.put(HIGH, UP)
-    assert list(links.all()) == [(HIGH, UP)]
+    assert links.all() == {HIGH: UP}
     links.remove(HIGH)
     assert (links.get(HIGH), context.changes) == (None, [])
 
