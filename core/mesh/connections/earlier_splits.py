@@ -8,6 +8,7 @@ host's own.
 from __future__ import annotations
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import forgotten_key
 from core.facts.types import ForgottenRecord, gone
 from core.mesh.connections.sides import Pair, Peers, are_apart, union
@@ -24,23 +25,31 @@ class EarlierSplits:
     def __init__(self, context: Context, stored: StoredSides) -> None:
         self._context = context
         self._stored = stored
+        self._commands = Memo(context.facts, self._read_commands)
         self._seen: Commands = {}
         self._reached: Peers = frozenset()
-        """The other hosts that were reachable at the last update."""
+        """The hosts that were reachable at the last update."""
 
     def update(self) -> list[Pair]:
         """Convert past commands. Return those that a connected host has just run, and that need a decision."""
         context = self._context
-        commands = {pair: record for pair, record in forgotten_pairs(context.facts).items() if not record.stores_sides}
-        new = {pair: record for pair, record in commands.items() if self._seen.get(pair) != record}
-        past = {pair: record for pair, record in new.items() if pair[0] not in self._reached}
-        self._seen, self._reached = commands, context.network.reached - {context.me}
+        commands, seen, reached = self._commands(), self._seen, self._reached
+        self._seen, self._reached = commands, context.network.reached
+        if commands == seen:
+            return []
+        new = {pair: record for pair, record in commands.items() if seen.get(pair) != record}
+        past = {pair: record for pair, record in new.items() if pair[0] == context.me or pair[0] not in reached}
         if new and not self._stored.exists:
             # A record without sides is stored too, so that no later start converts again.
             apart = self._hosts_apart(past)
             self._stored.replace((apart, frozenset(context.facts.peers()) - apart))
         self._withdraw_unfinished(past)
         return [pair for pair, record in new.items() if pair not in past and record.separates]
+
+    def _read_commands(self) -> Commands:
+        return {
+            pair: record for pair, record in forgotten_pairs(self._context.facts).items() if not record.stores_sides
+        }
 
     def _hosts_apart(self, commands: Commands) -> Peers:
         """Return the hosts that these commands have cut off. After a start, the links are those of the last run."""

@@ -90,8 +90,7 @@ class MemberBackoff:
         before, self._candidates = self._candidates, {}
         for dial in dials:
             candidate = dial.peer, dial.address
-            delay_ms = REMEMBERED_WAIT_MS if dial.rule is Rule.REMEMBERED else dial.turn * HEAD_START_MS
-            backoff = before.get(candidate) or Backoff(dial, self._context.at.mono_ms, delay_ms)
+            backoff = before.get(candidate) or self._first_backoff(dial)
             backoff.dial = dial
             self._candidates[candidate] = backoff
 
@@ -136,7 +135,9 @@ class MemberBackoff:
             if closed.code is Problem.UNEXPECTED_PEER or is_remembered:
                 self._met_stranger((peer, closed.remote))
         if closed.lasted_ms >= STABLE_MS:
-            self._candidates = {key: value for key, value in self._candidates.items() if key[0] != closed.peer}
+            for candidate, backoff in self._candidates.items():
+                if backoff.dial.peer == closed.peer:
+                    self._candidates[candidate] = self._first_backoff(backoff.dial)
 
     def backoff_of(self, candidate: Candidate) -> Backoff | None:
         """Return the state of a candidate; None if it is not dialled."""
@@ -168,6 +169,10 @@ class MemberBackoff:
         if due_times_ms and (self._armed_ms is None or min(due_times_ms) < self._armed_ms):
             self._armed_ms = min(due_times_ms)
             self._context.timer(MEMBER_TIMER, self._armed_ms - now_ms)
+
+    def _first_backoff(self, dial: MemberDial) -> Backoff:
+        delay_ms = REMEMBERED_WAIT_MS if dial.rule is Rule.REMEMBERED else dial.turn * HEAD_START_MS
+        return Backoff(dial, self._context.at.mono_ms, delay_ms)
 
     def _waiting(self) -> list[Candidate]:
         links = self._sessions.links

@@ -14,8 +14,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import forgotten_key, home_key
-from core.facts.types import HomeRecord, put
+from core.facts.types import ForgottenRecord, HomeRecord, put
 from core.mesh.connections.earlier_splits import EarlierSplits
 from core.mesh.connections.forget_request import NO_ROOM, ForgetResult, separation_notes
 from core.mesh.connections.sides import (
@@ -72,14 +73,16 @@ class OperatorSplits:
         self._stored = StoredSides(context)
         self._earlier = EarlierSplits(context, self._stored)
         self._waiting: deque[_Command] = deque()
+        self._separation = Memo(context.facts, self._find_separation)
+        self._for_retired = Memo(context.facts, self._commands_for_retired_peers)
+        self._joined = Memo(context.facts, self._joined_sides)
 
-    def separation(self, neighbours: Iterable[PeerName], *, is_starting: bool) -> Separation:
+    def separation(self, neighbours: tuple[PeerName, ...], *, is_starting: bool) -> Separation:
         """Return whom this host must not dial. O(1) if nothing was ever forgotten.
 
         `neighbours` are the peers with a session. While it `is_starting`, this host cannot tell who has a relay.
         """
-        separated = separated_from(self._context.me, self._stored.get(), self._context.network.reached)
-        return Separation(self._forgotten_peers(neighbours, is_starting=is_starting), separated)
+        return self._separation(self._stored.get(), self._context.network.reached, neighbours, is_starting=is_starting)
 
     def forgotten(self, request: RequestId, result: ForgetResult) -> None:
         """Respond to `weave forget`, at once if it has removed no connected target."""
@@ -102,28 +105,33 @@ class OperatorSplits:
     def update(self, named_peers: Callable[[], list[PeerName]]) -> None:
         """Join the sides that belong together, given the peers at this host's targets. This host must be in sync."""
         context = self._context
-        is_leaving = context.facts.get(context.me, home_key(), HomeRecord) is None
-        if is_leaving:
+        is_in_use = self._stored.exists or context.facts.has(ForgottenRecord)
+        if not is_in_use or context.facts.get(context.me, home_key(), HomeRecord) is None:
+            # Without its home, this host is leaving.
             return
         self._stored.restore_if_lost()
-        with_retired = self._end_commands_for_retired_peers()
+        ended = self._for_retired()
+        for (_, peer), record in ended.items():
+            context.write(put(forgotten_key(peer), replace(record, separates=False)))
         if sides := self._stored.get():
-            connected = union(side for side in sides if not side.isdisjoint(context.network.reached))
-            pairs = [*filter(connected.issuperset, with_retired), *self._pairs_to_join(sides, named_peers())]
-            after = joined(sides, pairs)
+            reached, is_writer = context.network.reached, self._stored.is_ours
+            after = self._joined(sides, reached, tuple(ended), named_peers(), is_writer=is_writer)
             if after != sides:
                 self._stored.replace(after)
 
-    def _forgotten_peers(self, neighbours: Iterable[PeerName], *, is_starting: bool) -> Peers:
+    def _find_separation(
+        self, sides: Sides, reached: Peers, neighbours: tuple[PeerName, ...], *, is_starting: bool
+    ) -> Separation:
         """A former target may be this host's only link, so holding that link is no reason not to dial it."""
-        context, me = self._context, self._context.me
-        commands = {pair: record for pair, record in forgotten_pairs(context.facts).items() if me in pair}
-        if is_starting or not commands:
-            return union(map(frozenset, commands)) - {me}
-        _, links = read_graphs(context.facts)
-        relayed, reached = reached_through(links, me, neighbours), context.network.reached
-        ends = ((relayed if record.separates else reached).intersection(pair) for pair, record in commands.items())
-        return union(ends) - {me}
+        facts, me = self._context.facts, self._context.me
+        commands = {pair: record for pair, record in forgotten_pairs(facts).items() if me in pair}
+        forgotten = union(map(frozenset, commands))
+        if commands and not is_starting:
+            relayed = reached_through(read_graphs(facts)[1], me, neighbours)
+            forgotten = union(
+                (relayed if it.separates else reached).intersection(pair) for pair, it in commands.items()
+            )
+        return Separation(forgotten - {me}, separated_from(me, sides, reached))
 
     # Parting.
 
@@ -167,27 +175,27 @@ class OperatorSplits:
 
     # Joining.
 
-    def _end_commands_for_retired_peers(self) -> list[Pair]:
-        """Return this host with each forgotten peer that has since retired: the command has only prepared that."""
+    def _commands_for_retired_peers(self) -> dict[Pair, ForgottenRecord]:
+        """Return this host's commands whose peer has since retired: such a command has only prepared that."""
         context = self._context
-        commands = forgotten_pairs(context.facts)
-        own = [pair for pair, record in commands.items() if pair[0] == context.me and record.separates]
+        own = {
+            pair: it for pair, it in forgotten_pairs(context.facts).items() if pair[0] == context.me and it.separates
+        }
         retired = retired_peers(context) if own else frozenset()
-        ended = [pair for pair in own if pair[1] in retired]
-        for pair in ended:
-            context.write(put(forgotten_key(pair[1]), replace(commands[pair], separates=False)))
-        return ended
+        return {pair: record for pair, record in own.items() if pair[1] in retired}
 
-    def _pairs_to_join(self, sides: Sides, targets: Iterable[PeerName]) -> list[Pair]:
-        """Return the pairs of hosts that belong on one side."""
-        context, me, reached = self._context, self._context.me, self._context.network.reached
-        retired = retired_peers(context)
-        pairs = [(me, peer) for peer in targets if peer not in retired and not context.is_purged(peer)]
-        if self._stored.is_ours:
+    def _joined_sides(
+        self, sides: Sides, reached: Peers, ended: tuple[Pair, ...], targets: list[PeerName], *, is_writer: bool
+    ) -> Sides:
+        """Return the sides after joining those that belong together. `ended` are the commands for retired peers."""
+        context, me, retired = self._context, self._context.me, retired_peers(self._context)
+        reached_sides = [side for side in sides if not side.isdisjoint(reached)]
+        pairs = list(filter(union(reached_sides).issuperset, ended))
+        pairs += ((me, peer) for peer in targets if peer not in retired and not context.is_purged(peer))
+        if is_writer:
             # Hosts up to 0.12.0 cannot join sides. Only the writer acts for them, because another host may receive
             # the sides before it learns that a target was removed.
             pairs += filter((reached - retired).issuperset, target_pairs(context.facts))
-        reached_sides = [side for side in sides if not side.isdisjoint(reached)]
         if me not in union(sides) and len(reached_sides) == 1:
             pairs += ((min(reached_sides[0]), peer) for peer in sorted(reached | {me}))
-        return pairs
+        return joined(sides, pairs)

@@ -38,8 +38,8 @@ class OperatorTargets:
         """The nodes that the API server lists."""
         self.forgotten_early: OrderedSet[str] = OrderedSet()
         """What was forgotten before this host had recovered, which a previous incarnation must not bring back."""
-        self.version = 0
-        """Incremented on every change of either, and so 0 until the launch targets have been added."""
+        self.has_launch_targets = False
+        """Until then, `named` lacks targets that the journal has."""
 
     def refusal(self, targets: tuple[str, ...]) -> str:
         """Return why this host cannot have these named targets; empty if it can."""
@@ -53,13 +53,12 @@ class OperatorTargets:
         """Add named targets."""
         for target in targets:
             self.named.setdefault(target, None)
-        self.version += 1
+        self.has_launch_targets = True
         self._save(self._saved_peers())
 
     def remove(self, targets: Collection[str]) -> None:
         """Remove named targets. That separates nobody."""
         self.named = {target: peer for target, peer in self.named.items() if target not in targets}
-        self.version += 1
         self._save(self._saved_peers())
         if not has_recovered(self._context):
             self.forgotten_early = OrderedSet(islice((*targets, *self.forgotten_early), TARGETS_MAX))
@@ -90,14 +89,12 @@ class OperatorTargets:
     def follow(self, targets: Iterable[str]) -> None:
         """Replace the listed targets."""
         self.listed = {target: self.listed.get(target) for target in islice(targets, TARGETS_MAX)}
-        self.version += 1
 
     def found(self, target: str, peer: PeerName) -> None:
         """Record the peer at an address, if that is a target."""
         for targets in (self.named, self.listed):
-            if targets.get(target, peer) != peer:
+            if target in targets:
                 targets[target] = peer
-                self.version += 1
 
     def identify(self, served: frozenset[PeerName]) -> None:
         """Use other hosts' links to identify the served peers at targets that this host has never reached."""
@@ -123,7 +120,7 @@ class OperatorTargets:
     def update_forgotten(self) -> None:
         """Publish who is at the targets, which shows the groups, and delete each `weave forget` of such a peer."""
         context = self._context
-        if not self.version or not context.facts.has(ForgottenRecord):
+        if not context.facts.has(ForgottenRecord):
             return
         peers = self._peers_at(self.named, {})
         if context.room:

@@ -10,11 +10,13 @@ deleted when it leaves, or is removed or revoked. There are two kinds:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import last_addresses_key, peer_key, read_link_key, read_subnet_peer_key, subnet_peer_key
 from core.facts.types import LastAddresses, LinkRecord, PeerRecord, SubnetPeerRecord
 from core.mesh.connections.departed_peers import DepartedPeers
@@ -48,82 +50,113 @@ class Remembered:
     """The address on a shared subnet, if the member still publishes it, and this host may dial it."""
 
 
+class _Known(NamedTuple):
+    """What one update leaves for the next."""
+
+    linked: Mapping[PeerName, LinkAddress]
+    """The addresses of the ordinary links."""
+    last: LastAddresses | None
+    subnet_peers: Mapping[str, SubnetPeerRecord]
+    """By key."""
+
+
 class RememberedAddresses:
     """Keeps this host's facts about the addresses of members up to date."""
 
     def __init__(self, context: Context, links: OwnLinks) -> None:
         self._context = context
         self._links = links
-        self._linked: dict[PeerName, LinkAddress] = {}
-        """The addresses of the ordinary links at the last update."""
+        self._known = _Known({}, None, {})
+        self._is_behind_nat = Memo(context.facts, partial(is_behind_nat, context.facts, context.me))
+        self._updated = Memo(context.facts, self._find_known)
+        self._remembered = Memo(context.facts, self._read)
 
     def update(self, separated: frozenset[PeerName] = frozenset()) -> Remembered:
-        """Remember the addresses of links, and delete those of former members. O(links).
+        """Remember the addresses of links, and delete those of former members. O(links) after a change.
 
         The addresses of `separated` members are needed only after `weave connect`, so they are the first to give way.
         """
-        context, departed = self._context, DepartedPeers(self._context)
+        context, publisher, key = self._context, self._context.publisher, last_addresses_key()
+        uses_subnets = context.config.dials_shared_subnets
+        subnet_peers = publisher.all(SubnetPeerRecord) if uses_subnets else {}
+        before = _Known(self._known.linked, publisher.get(key, LastAddresses), subnet_peers)
+        is_translated = uses_subnets and self._is_behind_nat()
+        known = self._updated(before, self._links.all(), context.excluded, separated, is_translated=is_translated)
+        if known is not self._known:
+            self._known = known
+            self._publish(known, before)
+        return self._remembered(known)
+
+    def _publish(self, known: _Known, before: _Known) -> None:
+        publisher = self._context.publisher
+        if known.last is None:
+            publisher.withdraw(last_addresses_key(), LastAddresses)
+        else:
+            publisher.publish(last_addresses_key(), known.last)
+        for key in before.subnet_peers:
+            if key not in known.subnet_peers:
+                publisher.withdraw(key, SubnetPeerRecord)
+        for key, record in known.subnet_peers.items():
+            publisher.publish(key, record)
+
+    def _read(self, known: _Known) -> Remembered:
+        context, earlier = self._context, read_last_addresses(known.last)
+        on_subnets = {
+            read_subnet_peer_key(key): target
+            for key, record in known.subnet_peers.items()
+            for target in dialable_targets(context.facts, context.config, read_subnet_peer_key(key))
+            if str(target) == record.address
+        }
+        return Remembered({**earlier, **known.linked}, earlier, on_subnets)
+
+    def _find_known(
+        self,
+        before: _Known,
+        links: Mapping[PeerName, LinkRecord],
+        excluded: tuple[PeerName, ...],
+        separated: frozenset[PeerName],
+        *,
+        is_translated: bool,
+    ) -> _Known:
+        context, departed, stored = self._context, DepartedPeers(self._context), read_last_addresses(before.last)
 
         def is_member(peer: PeerName) -> bool:
             is_known = context.facts.get(peer, peer_key(), PeerRecord) is not None
-            return is_known and peer not in context.excluded and not departed.departure(peer)
+            return is_known and peer not in excluded and not departed.departure(peer)
 
-        self._update_last_addresses(is_member, separated)
-        if context.config.dials_shared_subnets:
-            self._update_subnet_peers(is_member)
-        earlier = read_last_addresses(context.publisher.get(last_addresses_key(), LastAddresses))
-        return Remembered(earlier | self._linked, earlier, self._on_subnets())
-
-    def _on_subnets(self) -> dict[PeerName, HostPort]:
-        context, facts = self._context, self._context.facts
-        return {
-            read_subnet_peer_key(key): target
-            for key, record in context.publisher.all(SubnetPeerRecord).items()
-            for target in dialable_targets(facts, context.config, read_subnet_peer_key(key))
-            if str(target) == record.address
-        }
-
-    def _update_last_addresses(self, is_member: Callable[[PeerName], bool], separated: frozenset[PeerName]) -> None:
-        context = self._context
-        stored, before = read_last_addresses(context.publisher.get(last_addresses_key(), LastAddresses)), self._linked
-        self._linked = {
-            peer: _better_of(address, before.get(peer) or stored.get(peer))
+        linked = {
+            peer: _better_of(address, before.linked.get(peer) or stored.get(peer))
             for peer, address in _addresses_of_links(context)
             if is_member(peer)
         }
         ended = {
-            peer: address
-            for peer, address in before.items()
-            if peer not in self._linked or self._linked[peer].target != address.target
+            peer: it for peer, it in before.linked.items() if peer not in linked or linked[peer].target != it.target
         }
         newest_first = ended | {peer: address for peer, address in stored.items() if peer not in ended}
         members = [peer for peer in newest_first if is_member(peer)]
         # One end of every link has dialled, so those addresses alone would connect the permanent hosts.
         members.sort(key=lambda peer: (is_ephemeral(context.facts, peer), not newest_first[peer].was_dialled))
         members.sort(key=separated.__contains__)
-        record = _last_addresses_of({peer: newest_first[peer] for peer in members[:PEERS_MAX]})
-        if members:
-            context.publisher.publish(last_addresses_key(), record)
-        else:
-            context.publisher.withdraw(last_addresses_key(), LastAddresses)
+        last = _last_addresses_of({peer: newest_first[peer] for peer in members[:PEERS_MAX]}) if members else None
+        if not context.config.dials_shared_subnets:
+            return _Known(linked, last, {})
+        kept = {key: record for key, record in before.subnet_peers.items() if is_member(read_subnet_peer_key(key))}
+        # Behind a NAT, an ordinary link counts too, because only other hosts on the LAN report its address.
+        on_lan = {peer: it for peer, it in links.items() if (it.by_shared_subnet or is_translated) and is_member(peer)}
+        return _Known(linked, last, _with_subnet_peers(context, kept, on_lan))
 
-    def _update_subnet_peers(self, is_member: Callable[[PeerName], bool]) -> None:
-        """Behind a NAT, an ordinary link counts too, because only other hosts on the LAN report its address."""
-        context, facts = self._context, self._context.facts
-        before = {read_subnet_peer_key(key): record for key, record in context.publisher.all(SubnetPeerRecord).items()}
-        kept = {peer: record for peer, record in before.items() if is_member(peer)}
-        for peer in before:
-            if peer not in kept:
-                context.publisher.withdraw(subnet_peer_key(peer), SubnetPeerRecord)
-        is_translated = is_behind_nat(facts, context.me)
-        for peer, link in self._links.all().items():
-            if not (link.by_shared_subnet or is_translated) or (peer not in kept and len(kept) >= PEERS_MAX):
-                continue
-            host = link.address.rpartition(":")[0].strip("[]")
-            for target in dialable_targets(facts, context.config, peer):
-                if target.host == host and is_member(peer):
-                    kept[peer] = SubnetPeerRecord(str(target))
-                    context.publisher.publish(subnet_peer_key(peer), kept[peer])
+
+def _with_subnet_peers(
+    context: Context, kept: Mapping[str, SubnetPeerRecord], links: Mapping[PeerName, LinkRecord]
+) -> dict[str, SubnetPeerRecord]:
+    """Add the links that lead to an address on a shared subnet, as far as the limit allows."""
+    records = dict(kept)
+    for peer, link in links.items():
+        key, host = subnet_peer_key(peer), link.address.rpartition(":")[0].strip("[]")
+        for target in dialable_targets(context.facts, context.config, peer):
+            if target.host == host and (key in records or len(records) < PEERS_MAX):
+                records[key] = SubnetPeerRecord(str(target))
+    return records
 
 
 def _addresses_of_links(context: Context) -> Iterator[tuple[PeerName, LinkAddress]]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from core.context import Context
+from core.facts.derived import Memo
 from core.facts.keys import separation_key
 from core.facts.types import SeparationRecord, put
 from core.mesh.connections.sides import Peers, Sides, normalised
@@ -24,6 +25,8 @@ class StoredSides:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._newest = NO_RECORD
+        self._published = Memo(context.facts, self._read_published)
+        self._sides = Memo(context.facts, _sides_of)
 
     @property
     def exists(self) -> bool:
@@ -37,7 +40,7 @@ class StoredSides:
 
     def get(self) -> Sides:
         """Return the sides in force."""
-        return normalised(frozenset(map(PeerName, side.split())) for side in self._read().sides)
+        return self._sides(self._read())
 
     def replace(self, sides: Iterable[Peers]) -> bool:
         """Store other sides, without the hosts that were purged. Return False if there is no room for them."""
@@ -55,7 +58,7 @@ class StoredSides:
         self._newest = max((self._newest, *self._published()), key=_rank)
         return self._newest
 
-    def _published(self) -> list[SeparationRecord]:
+    def _read_published(self) -> list[SeparationRecord]:
         return [record for _, _, record in self._context.facts.all(SeparationRecord)]
 
     def _write(self, record: SeparationRecord) -> bool:
@@ -66,6 +69,10 @@ class StoredSides:
         if fits:
             self._context.write(change)
         return fits
+
+
+def _sides_of(record: SeparationRecord) -> Sides:
+    return normalised(frozenset(map(PeerName, side.split())) for side in record.sides)
 
 
 def _rank(record: SeparationRecord) -> tuple[int, int, tuple[str, ...]]:
