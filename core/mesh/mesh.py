@@ -164,12 +164,12 @@ class Mesh(Component):
         self.sessions.report_lost_links()
         self.topology.lost_links = self.sessions.lost_links.of_neighbours
         # Once in sync, this host may remove routes from the kernel. So the graph must be read again before that.
-        is_urgent = self.in_sync and not self._was_in_sync
-        self._was_in_sync = self.in_sync
+        in_sync = self.in_sync
+        is_urgent, self._was_in_sync = in_sync and not self._was_in_sync, in_sync
         if is_urgent:
             self.dialler.synchronised()
             self._recover_links()
-        if self.in_sync:
+        if in_sync:
             self.short_ids.settle()
         if self.topology.refresh(is_urgent=is_urgent):
             self.sparse_graph.graph_changed()

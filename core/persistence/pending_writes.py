@@ -161,7 +161,7 @@ class PendingWrites(Component):
             # A later delta of a deferred stream would leave a gap in the journal.
             self._defer_received()
             self._commit(*self._take_deferred())
-        elif context.in_sync or context.learnt or context.dropped:
+        elif context.learnt or context.dropped or (context.changes and context.in_sync):
             self._commit(tuple(context.learnt), tuple(context.dropped))
             context.learnt, context.dropped = [], []
         if context.after_commit:
