@@ -3,7 +3,8 @@
 A component overrides the hooks that it needs, and `Replica` calls the components in order. Its event and command
 handlers are registered in `core/replica.py`. Handlers return nothing; they write facts (replicated records) and emit
 effects (requests for I/O) through the `Context`. A component receives its dependencies in its constructor, or queries
-`Context.network` and `Context.kernel`.
+`Context.network` and `Context.kernel`. It keeps what follows from the facts in a `Memo` or an `Index`
+(`core.facts.derived`); CONTRIBUTING.md has the steps.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`).
 """
