@@ -9,6 +9,7 @@ import configparser
 import shlex
 import tomllib
 from collections.abc import Iterator
+from dataclasses import replace
 
 import pytest
 import yaml
@@ -24,11 +25,10 @@ from tests.support.docker_host import eventually
 from tests.support.download_cache import UnavailableError
 
 SPREADING, UPDATES, STORAGE, TOOLS = "compose.md", "compose-update.md", "compose-storage.md", "compose-tools.md"
-RECOVERY = "compose-recovery.md"
 SPREAD, RENAME = "Spread a project", "Rename a host"
 REMOVE, UNINSTALLED = "Remove a project", "Remove a placement without weavenet"
 SSH = "Reach hosts behind NAT with SSH"
-BACK_UP = "Back up a database"
+BACK_UP, RESTORE = "Back up a database", "Restore the database on another host"
 INTRODUCTION = ""
 ORDER = "docker exec shop-db-1 redis-cli get order"
 RELEASE = "docker exec shop-web-1 wget -qO- http://127.0.0.1/"
@@ -57,7 +57,7 @@ def with_postgres(machines: Guide) -> Guide:
 @pytest.fixture
 def orders(with_postgres: Guide) -> Guide:
     with_postgres.start_over()
-    with_postgres.follow(RECOVERY, "The example project")
+    with_postgres.follow(STORAGE, "Recover from a lost host")
     return with_postgres
 
 
@@ -162,18 +162,26 @@ def test_a_project_keeps_its_data_after_weavenet_is_gone(guide: Guide) -> None:
 
 def test_no_client_meets_an_empty_database_after_the_loss_of_its_host(orders: Guide) -> None:
     orders.network.shut_down("home1")
-    orders.follow(RECOVERY, "Restore the database on another host")
+    orders.follow(STORAGE, RESTORE)
     assert _counts_that_the_client_saw(orders) == {"1000"}
     orders.boot("home1")
     orders.shells["home1"].run("settled")
-    orders.follow(RECOVERY, "If the lost host returns")
+    orders.follow(STORAGE, "If the lost host returns")
     assert orders.shells["home1"].run(f"{CONTAINERS}; docker volume ls -q") == "orders_data"
 
 
 def test_no_client_meets_an_empty_database_after_its_host_is_reinstalled(orders: Guide) -> None:
     orders.network.shut_down("home1")
     orders.reinstall("home1")
-    orders.follow(RECOVERY, "Restore the database on a reinstalled host")
+    orders.follow(STORAGE, "If the lost host is reinstalled")
+    refusal = orders.shells["home1"].run("! weave compose-up")
+    assert "to home1 without its data: volume orders_data" in refusal
+
+    _, stop, restore, start, _, check = blocks(STORAGE, RESTORE)
+    orders.run(STORAGE, stop)
+    for step, hosts in ((restore, ("home1",)), (start, ("home1", "home2", SERVER))):
+        orders.run(STORAGE, replace(step, locations=hosts, text=step.text.replace(" home2=db vps=app", "")))
+    orders.run(STORAGE, check)
     assert _counts_that_the_client_saw(orders) == {"1000"}
 
 

@@ -19,7 +19,6 @@ from tests.docs.machines import HOSTS, Machines, Shell
 
 PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
 WITH_OWN_TESTS = (
-    "compose-recovery.md",
     "compose-storage.md",
     "compose-tools.md",
     "compose-update.md",

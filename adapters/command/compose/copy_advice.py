@@ -30,7 +30,7 @@ def advice_for(move: Move, project: str) -> Iterator[str]:
     elif listed(sources) not in move.change.connected:
         yield (
             f"{listed(sources)} is not connected, so its data cannot be sent. If that host is lost, restore a backup: "
-            "see docs/how-to/compose-recovery.md."
+            "see 'Recover from a lost host' in docs/how-to/compose-storage.md."
         )
     else:
         yield from _how_to_send(move, project, listed(sources), targets)

@@ -42,7 +42,7 @@ WITHOUT_COPY = {
     "the data on a stays in use": ("a", shop(), here() | after("b=db a")),
     "place db only on the host that has it": ("a b", shop(), here()),
     "first place it on the one whose data you want": ("a", shop(), TWO),
-    "compose-recovery.md": ("a", shop(), on("b", state="unreachable") | B_IS_DOWN),
+    "Recover from a lost host": ("a", shop(), on("b", state="unreachable") | B_IS_DOWN),
 }
 
 
