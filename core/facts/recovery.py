@@ -2,7 +2,7 @@
 
 In both cases, the host starts a new stream (an incarnation), and its peers drop the old one. A fact is lost unless one
 of the methods below brings it back, so every type needs a row. `core.membership.incarnations` and
-`core.facts.publisher` act on the table, and `docs/reference/facts.md` shows it.
+`core.facts.publisher` act on the table, and `docs/reference/facts.md` shows its losses.
 """
 
 from __future__ import annotations
@@ -14,26 +14,23 @@ from core.facts import keys, types
 
 
 class Recovery(Flag):
-    """The methods by which a fact gets into a new incarnation; see `DESCRIPTIONS`."""
+    """The methods by which a fact gets into a new incarnation."""
 
     DERIVED = auto()
+    """The host publishes it again from local state, once the source, such as Docker, has reported."""
     ADOPTED = auto()
+    """The host copies it from its previous stream, which its peers send back."""
     BY_ALLOCATOR = auto()
-    """See `core.ipam.allocation.recovery`."""
+    """`core.ipam.allocation.recovery` reads it from the previous stream, and merges it with the current ring."""
     BY_PEERS = auto()
-    """See `core.membership.lost_records`, `core.membership.inheritance` and `core.mesh.connections.stored_sides`."""
+    """If the host does not recover it, a peer that still has a copy publishes that as its own.
+
+    See `core.membership.lost_records`, `core.membership.inheritance` and `core.mesh.connections.stored_sides`.
+    """
     FROM_JOURNAL = auto()
+    """The host keeps the version in the restored journal."""
     DROPPED = auto()
-
-
-DESCRIPTIONS = {
-    Recovery.DERIVED: "The host publishes it again from local state, once the source, such as Docker, has reported.",
-    Recovery.ADOPTED: "The host copies it from its previous stream, which its peers send back.",
-    Recovery.BY_ALLOCATOR: "The allocator reads it from the previous stream, and merges it with the current ring.",
-    Recovery.BY_PEERS: "If the host does not recover it, a peer that still has a copy publishes that as its own.",
-    Recovery.FROM_JOURNAL: "The host keeps the version in the restored journal.",
-    Recovery.DROPPED: "It ends with the incarnation.",
-}
+    """It ends with the incarnation."""
 
 
 class Rule(NamedTuple):

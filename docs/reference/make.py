@@ -66,24 +66,20 @@ def facts() -> str:
 
 
 def _fact_recovery() -> list[str]:
-    from core.facts.recovery import DESCRIPTIONS, RULES
+    from core.facts.recovery import RULES
     from core.facts.types import KINDS
 
-    names = {method: str(method.name).lower().replace("_", " ") for method in DESCRIPTIONS}
     lines = [
         "## Recovery",
         "",
-        "A host whose journal was lost or restored from a backup starts a new stream. Facts return by these methods:",
+        "A host whose journal was lost or restored from a backup starts a new stream. It derives its facts again from",
+        "local state, or recovers them from its peers or from the restored journal; `core/facts/recovery.py` has the",
+        "method for each type. Only these types lose something:",
         "",
-        *(f"* **{names[method].capitalize()}.** {text}" for method, text in DESCRIPTIONS.items()),
-        "",
-        "| Type | Methods | What a restore loses |",
-        "|---|---|---|",
+        "| Type | What a restore loses |",
+        "|---|---|",
     ]
-    for kind, shape in KINDS.items():
-        rule = RULES[shape]
-        lines.append(f"| `{kind}` | {', '.join(names[method] for method in rule.recovery)} | {rule.loss} |")
-    return lines
+    return lines + [f"| `{kind}` | {RULES[shape].loss} |" for kind, shape in KINDS.items() if RULES[shape].loss]
 
 
 def _fact_priorities() -> list[str]:
