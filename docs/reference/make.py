@@ -135,16 +135,17 @@ def simulator_steps() -> str:
         "",
         "## Steps",
         "",
-        "Import the steps from `sim.actions`, whose docstrings describe the fields. Files also accept former names, in",
-        "parentheses. Reports count steps by those.",
+        "Import the steps from `sim.actions`, whose docstrings describe the fields. Files write a step's name in lower",
+        "case with hyphens, as in `add-name`. They also accept former names, in parentheses. Reports count steps by",
+        "those.",
         "",
-        "| Step | In files | Effect |",
-        "|---|---|---|",
+        "| Step | Effect |",
+        "|---|---|",
     ]
     for kind in ACTIONS.values():
         former = f" (`{action_name(kind)}`)" if action_name(kind) != step_name(kind) else ""
         summary = " ".join((kind.__doc__ or "").partition("\n\n")[0].split())
-        lines.append(f"| `{kind.__name__}({', '.join(field_types(kind))})` | `{step_name(kind)}`{former} | {summary} |")
+        lines.append(f"| `{kind.__name__}({', '.join(field_types(kind))})`{former} | {summary} |")
     return "\n".join(lines) + "\n"
 
 
@@ -189,17 +190,33 @@ def _section(verb: str) -> str:
 
     description = re.sub(r"(?<!\w)'([^']+)'|(<\w+>)", lambda match: f"`{match[1] or match[2]}`", description_of(verb))
     parsers = {"lab": lab_help_text, "sim": sim_help_text}
-    usage = _from_argparse(parsers[verb], 100) if verb in parsers else f"{synopsis_of(verb)}\n{options_of(verb)}"
+    if verb in parsers:
+        usage = _without_repeated_options(_from_argparse(parsers[verb], 100))
+    else:
+        usage = f"{synopsis_of(verb)}\n{options_of(verb)}"
+    example = COMMANDS[verb].example
     see_options = "See [the options](#options-of-launch-and-agent)."
     more = {"launch": see_options, "agent": see_options, "completion": SHELLS, "sim": SIM}
     parts = (
         f"### `weave {verb}`",
         textwrap.fill(description, 120),
         f"```\n{usage.rstrip()}\n```",
-        f"Example: `{COMMANDS[verb].example}`",
+        f"Example: `{example}`" if example != f"weave {verb}" else None,
         more.get(verb),
     )
     return "\n\n".join(filter(None, parts))
+
+
+def _without_repeated_options(usage: str) -> str:
+    """Keep only the first description of an option that several subcommands share. Their usage lines still name it."""
+    option = re.compile(r"^  -.*\n(?: {6,}\S.*\n)*", re.MULTILINE)
+    described: list[list[str]] = []
+
+    def only_first(match: re.Match[str]) -> str:
+        described.append(words := match[0].split())
+        return match[0] if described.count(words) == 1 else ""
+
+    return re.sub(r"\noptions:\n(?!  )", "", option.sub(only_first, usage))
 
 
 def metrics() -> str:
