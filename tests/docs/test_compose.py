@@ -127,15 +127,15 @@ def test_the_forms_for_other_tools_start_only_the_services_of_their_host(guide: 
         pytest.skip(f"THE FORMS FOR OTHER TOOLS ARE NOT TESTED: {error}")
     guide.shells[LAPTOP].run(f"PATH={ansible}:$PATH; export LC_ALL=C.UTF-8")
     guide.follow(UPDATES, SSH)
-    last_sections = ("Check the result", "Repair a bypassed placement")
-    guide.follow(TOOLS, without=last_sections)
+    repair = "Repair a bypassed placement"
+    guide.follow(TOOLS, without=(repair,))
     home2 = guide.shells["home2"]
     for form in (_as_systemd, _as_komodo, _as_portainer, _as_dockge):
         home2.run("docker compose down")
         home2.run(f"(cd /; {form(guide)})")
         assert home2.run(CONTAINERS) == "shop-web-1 running", form.__name__
         home2.run("until docker exec shop-web-1 ping -c 1 db; do sleep 0.5; done")
-    guide.follow(TOOLS, *last_sections)
+    guide.follow(TOOLS, repair)
     assert home2.run(CONTAINERS) == "shop-web-1 running"
 
 
