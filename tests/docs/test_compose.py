@@ -69,7 +69,9 @@ def serving(release: str) -> str:
 def test_a_database_keeps_its_data_through_a_failed_backup_a_restore_and_a_move(guide: Guide) -> None:
     home1 = guide.shells["home1"]
     assert home1.run(ORDER) == "teapot", "the data from before the project was spread"
-    guide.follow(STORAGE, INTRODUCTION, BACK_UP, "Restore a database", "Move a service with its data")
+    guide.follow(STORAGE, INTRODUCTION, BACK_UP, "Restore a database")
+    eventually(lambda: home1.run(ORDER, is_strict=False) == "teapot")
+    guide.follow(STORAGE, "Move a service with its data")
     assert home1.run(CONTAINERS) == ""
     home1.run("grep -q mistake replaced-*.rdb")
 
@@ -85,7 +87,10 @@ def test_traefik_publishes_a_project_of_another_host_and_monitoring_names_a_stop
 
 def test_projects_with_a_fixed_subnet_or_a_cluster_are_spread_and_one_returns_to_a_host(guide: Guide) -> None:
     guide.follow(SPREADING, without=(SPREAD, RENAME, REMOVE, UNINSTALLED))
-    assert guide.shells["home1"].run(ORDER) == "teapot"
+    home1 = guide.shells["home1"]
+    assert home1.run("docker compose ps --services") == "db\nweb"
+    assert home1.run("docker network inspect --format '{{.Driver}}' shop_default") == "bridge"
+    eventually(lambda: home1.run(ORDER, is_strict=False) == "teapot")
 
 
 def test_a_renamed_host_keeps_its_containers(guide: Guide) -> None:

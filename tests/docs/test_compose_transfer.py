@@ -274,4 +274,6 @@ def test_the_manual_copy_of_the_guide_works_with_force(machines: Guide) -> None:
     machines.start_over()
     machines.follow("compose.md", "Spread a project")
     machines.follow("compose-storage.md", "", "Move a service with its data", "Copy the data manually")
+    home1 = machines.shells["home1"]
+    eventually(lambda: home1.run("docker compose exec -T db redis-cli get order", is_strict=False) == "teapot")
     assert machines.network.hosts[THIRD].running() == ["shop-web-1"]
