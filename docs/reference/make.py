@@ -48,20 +48,12 @@ sys.path.insert(0, str(ROOT))
 
 def facts() -> str:
     """Return `facts.md`."""
-    from core.facts.types import KINDS
-
     lines = [
         "# Fact types",
         "",
-        "The body of a fact is a MessagePack map, whose fields are described in `core/facts/types.py`.",
-        "The number in a type's name is its schema version. Hosts store and forward unknown types and fields.",
-        "",
-        "| Type | Key and meaning |",
-        "|---|---|",
+        "`core/facts/types.py` defines each type of fact, with its key and its fields. A fact's body is a MessagePack",
+        "map. The number in a type's name is its schema version. Hosts store and forward unknown types and fields.",
     ]
-    for kind, shape in KINDS.items():
-        summary = (shape.__doc__ or "").partition("\n\n")[0]
-        lines.append(f"| `{kind}` | {' '.join(summary.split())} |")
     return "\n".join((*lines, "", *_fact_recovery(), "", *_fact_priorities())) + "\n"
 
 
