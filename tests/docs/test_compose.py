@@ -141,6 +141,8 @@ def test_the_forms_for_other_tools_start_only_the_services_of_their_host(guide: 
         assert home2.run(CONTAINERS) == "shop-web-1 running", form.__name__
         home2.run("until docker exec shop-web-1 ping -c 1 db; do sleep 0.5; done")
     guide.follow(TOOLS, repair)
+    health = "curl -s 'http://127.0.0.1:6784/healthz?project=shop&level=warning'"
+    eventually(lambda: '"healthy": true' in guide.shells[SERVER].run(health))
     assert home2.run(CONTAINERS) == "shop-web-1 running"
 
 
