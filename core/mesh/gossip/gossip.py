@@ -29,8 +29,8 @@ from core.component import Component
 from core.context import Context
 from core.effects import Send
 from core.events import Persisted, ProtocolViolated
-from core.facts.keys import link_key, read_link_key
-from core.facts.types import NAMES, LinkRecord, parse
+from core.facts.keys import link_key, peer_key, read_link_key
+from core.facts.types import NAMES, LinkRecord, PeerRecord, parse, put
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.log_level import LogLevel
@@ -99,7 +99,8 @@ class Gossip(Component):
         self._pending = PendingRequests()
         self._own_links: Mapping[PeerName, LinkRecord] = {}
         self._is_retry_armed = False
-        self._comparing: OrderedSet[LinkId] = OrderedSet()
+        self._comparing: dict[LinkId, tuple[int, ...]] = {}
+        """The buckets of the neighbours whose heads are about to arrive."""
         self._to_catch_up: dict[LinkId, dict[Origin, int]] = {}
         self._alarms: OrderedSet[str] = OrderedSet()
         self.has_caught_up = False
@@ -127,7 +128,7 @@ class Gossip(Component):
     def session_down(self, link: LinkId, _closed: Closed) -> None:
         """Remove a neighbour, and redirect its outstanding requests to others."""
         self._neighbours.pop(link, None)
-        self._comparing.discard(link)
+        self._comparing.pop(link, None)
         self._to_catch_up.pop(link, None)
         lost = self._pending.lost(link, self._context.at.mono_ms)
         if lost:
@@ -202,7 +203,7 @@ class Gossip(Component):
                 if not answer_wanted:
                     # This is the response to this host's buckets. A `Have` with everything that this host lacks follows
                     # at once.
-                    self._comparing.add(link)
+                    self._comparing[link] = buckets
             case Have(heads):
                 self._heads_received(link, heads)
             case Need(known):
@@ -338,7 +339,7 @@ class Gossip(Component):
         now, me = self._context.at.mono_ms, self._context.me
         store, to_announce, to_relay = self._context.store, self._to_announce, self._to_relay
         if link in self._comparing:
-            self._comparing.remove(link)
+            self._overtake_fork(self._comparing.pop(link), heads)
             if not self.has_caught_up:
                 self._to_catch_up[link] = {}
         to_catch_up = self._to_catch_up.get(link)
@@ -362,6 +363,21 @@ class Gossip(Component):
                 needs.append((origin, known))
         self._request(link, needs)
         self._check_caught_up(link)
+
+    def _overtake_fork(self, buckets: tuple[int, ...], heads: tuple[tuple[Origin, int], ...]) -> None:
+        """Write one more fact if a neighbour may hold another stream of this host that is just as long.
+
+        A restored host that has run alone can reach exactly the number at which its peers' copy ends, so that nobody
+        requests anything. The next fact does not fit that copy's fingerprint, and the neighbour then replaces it.
+        """
+        context, store, bucket = self._context, self._context.store, bucket_of(self._context.facts.me)
+        if bucket not in store.digest.differing(buckets):
+            return
+        theirs = {origin: seq for origin, seq in heads if bucket_of(origin) == bucket}
+        ours = {origin: store.seq(origin) for origin in store.origins() if bucket_of(origin) == bucket}
+        record = context.facts.get(context.me, peer_key(), PeerRecord)
+        if theirs == ours and context.facts.me in ours and record is not None:
+            context.write(put(peer_key(), record))
 
     def _request(self, link: LinkId, needs: list[tuple[Origin, int]]) -> None:
         if needs:
