@@ -49,7 +49,7 @@ def write(link: Interface, records: Records) -> None:
     if len(alias) > ALIAS_SIZE_MAX:
         alias = PREFIX + ",".join((ALL, *limits))
     if alias != link.alias:
-        changes.set_link(link.index, ifalias=alias)
+        changes.set_alias(link.index, alias)
 
 
 def _numbers(texts: list[str]) -> tuple[int, ...]:

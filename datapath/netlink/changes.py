@@ -9,19 +9,21 @@ from __future__ import annotations
 import contextlib
 import errno
 import ipaddress
+import socket
 
 from pyroute2.netlink import NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST
-from pyroute2.netlink.rtnl import RTM_NEWRULE, rt_proto
+from pyroute2.netlink.rtnl import RTM_NEWRULE, RTM_SETLINK, rt_proto
 from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_STICKY, NUD_NOARP
 
-from datapath.netlink import iproute
+from datapath.netlink import client, iproute
+from datapath.netlink.interfaces import IFINFOMSG, IFLA_IFALIAS
 
 RTPROT_STATIC: int = rt_proto["static"]
 RTPROT_WEAVE = 87
 """The routing protocol number that identifies our routes in containers. It is unassigned in iproute2's `rt_protos`."""
 IN6_ADDR_GEN_MODE_NONE = 1
 ALIAS_SIZE_MAX = 254
-"""The kernel's limit in bytes, minus the terminating zero that pyroute2 sends."""
+"""The kernel's limit in bytes, minus the terminating zero that is sent with an alias."""
 
 
 def add_link(name: str, kind: str, **options: object) -> None:
@@ -41,6 +43,15 @@ def add_veth(
 def set_link(index: int, **options: object) -> None:
     """Change a link. `options` are pyroute2's link attributes, such as `mtu`, `master`, `ifalias` or `state`."""
     iproute.run(lambda ip: ip.link("set", index=index, **options))
+
+
+def set_alias(index: int, alias: str) -> None:
+    """Replace the alias of a link.
+
+    This bypasses pyroute2, which needs over a millisecond per request: every container's start writes two aliases.
+    """
+    head = IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 0, 0)
+    client.do(socket.NETLINK_ROUTE, RTM_SETLINK, 0, head + client.attribute(IFLA_IFALIAS, f"{alias}\0".encode()))
 
 
 def check_alias(alias: str) -> None:

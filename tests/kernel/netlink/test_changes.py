@@ -44,6 +44,14 @@ def test_links_get_their_attributes() -> None:
 
 
 @in_new_namespace
+def test_an_alias_replaces_the_previous_one() -> None:
+    for alias in ("x" * changes.ALIAS_SIZE_MAX, "short"):
+        changes.set_alias(ETH0, alias)
+        (link,) = show("ip link show eth0")
+        assert link["ifalias"] == alias
+
+
+@in_new_namespace
 def test_addresses_are_read_as_they_were_added() -> None:
     changes.add_address(ETH0, "10.32.0.1/12", label="eth0:expose")
     changes.add_address(ETH0, "10.0.0.0/31")
