@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from adapters.agent.children.discovery import discovery
 from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import DisabledProcess
 from adapters.agent.children.docker_proxy import docker_proxy
@@ -36,8 +37,8 @@ from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
+from adapters.agent.runtimes.docker.containers import DockerContainers, NamespaceSetup
 from adapters.agent.runtimes.docker.findings import ContainerFindings
-from adapters.agent.runtimes.docker.parts import container_parts
 from adapters.agent.runtimes.docker.plugin_queries import PluginQueries
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
@@ -95,8 +96,10 @@ def user_facing_parts(
         docker_plugin(settings, write_log),
         Alarm(Problem.FIREWALL, redirect.alarm),
         Alarm(Problem.FIREWALL, ports.alarm),
+        *more,
+        DockerContainers(settings, replica, report=report, log=write_log, setup=NamespaceSetup(relays, set_rules)),
+        discovery(settings, report, write_log),
     ]
-    others += [*more, *container_parts(settings, replica, report, write_log, relays, set_gateway_rules=set_rules)]
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:

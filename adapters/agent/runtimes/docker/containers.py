@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -36,26 +37,27 @@ POLICY_S, POLL_S = 10.0, 0.005
 """How long a container's start waits for the kernel to apply its policies, and the interval between checks."""
 
 
+@dataclass(frozen=True, slots=True)
+class NamespaceSetup:
+    """Installs the agent's rules in the network namespaces of containers."""
+
+    relays: Relays | None
+    """None if DNS is disabled."""
+    set_gateway_rules: SetRules
+
+
 class DockerContainers(AgentPart):
     """Runs the watcher, if this host uses Docker."""
 
     def __init__(
-        self,
-        settings: Settings,
-        replica: Replica,
-        report: Report,
-        log: WriteLog,
-        relays: Relays | None,
-        *,
-        set_gateway_rules: SetRules,
+        self, settings: Settings, replica: Replica, *, report: Report, log: WriteLog, setup: NamespaceSetup
     ) -> None:
-        """`relays` is None if DNS is disabled."""
         self._replica = replica
         self._settings = settings
         self._report = report
         self._log = log
-        self._relays = relays
-        self._set_gateway_rules = set_gateway_rules
+        self._relays = setup.relays
+        self._set_gateway_rules = setup.set_gateway_rules
         self._watcher: ContainerWatcher | None = None
 
     def routes(self) -> Iterable[Route]:
@@ -84,11 +86,11 @@ class DockerContainers(AgentPart):
             all_containers=settings.proxy is not None and settings.proxy.all_containers,
             label_prefixes=() if discovery is None else discovery.prefixes,
             relay_on_default=plugin is None or plugin.relay_on_default,
+            # Docker names a driver after its socket.
+            drivers=(*DRIVERS, *(Path(driver.socket).stem for driver in (() if plugin is None else plugin.drivers))),
         )
-        # Docker names a driver after its socket.
-        drivers = (*DRIVERS, *(Path(driver.socket).stem for driver in (() if plugin is None else plugin.drivers)))
         rules = GatewayRules(docker, self._set_gateway_rules, self._log)
-        self._watcher = ContainerWatcher(docker, describer, self._report, self._log, drivers, gateway_rules=rules)
+        self._watcher = ContainerWatcher(docker, describer, self._report, self._log, gateway_rules=rules)
 
     async def run(self) -> None:
         """Watch until cancelled."""

@@ -8,14 +8,14 @@ description comes from Docker's files. Source: Docker 20.10 and 28.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.shared.docker.client import Docker, DockerError, DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
-from adapters.shared.docker.networks import DRIVERS, Join, Network, network_of
+from adapters.shared.docker.networks import Join, Network, network_of
 from adapters.shared.docker.stored_containers import stored_container, stored_containers
 from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK
 from core.events import (
@@ -49,21 +49,12 @@ class ContainerWatcher(EventWatcher):
     )
 
     def __init__(
-        self,
-        docker: Docker,
-        describer: Describer,
-        report: Report,
-        log: WriteLog,
-        drivers: Collection[str] = DRIVERS,
-        *,
-        gateway_rules: GatewayRules,
+        self, docker: Docker, describer: Describer, report: Report, log: WriteLog, *, gateway_rules: GatewayRules
     ) -> None:
-        """`drivers` are Docker's names of the plugin's drivers."""
         # The proxy and the plugin already warn while Docker is down.
         super().__init__(docker, lambda _level, text: log(LogLevel.DEBUG, text))
         self.describer = describer
         self._report = report
-        self._drivers = drivers
         self.gateway_rules = gateway_rules
         self._networks: dict[str, Network] = {}
         self._joined: dict[str, Network] = {}
@@ -187,7 +178,9 @@ class ContainerWatcher(EventWatcher):
         async with self._networks_lock:
             if name not in self._networks:
                 details = await self._docker.network(name)
-                self._networks[name] = _unknown(name) if details is None else network_of(details, self._drivers)
+                self._networks[name] = (
+                    _unknown(name) if details is None else network_of(details, self.describer.drivers)
+                )
             return self._networks[name]
 
 

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from adapters.agent.runtimes.docker import containers
-from adapters.agent.runtimes.docker.containers import DockerContainers
+from adapters.agent.runtimes.docker.containers import DockerContainers, NamespaceSetup
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
-from adapters.shared.docker.networks import Join
+from adapters.shared.docker.networks import DRIVERS, Join
 from core.events import Event, PolicySet
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
@@ -63,7 +63,7 @@ def test_relay_is_installed_before_the_response(
     async def test() -> None:
         dns = SimpleNamespace(install=install) if has_dns else None
         part = DockerContainers(
-            host_settings(tmp_path), DockerHost().replica, print, print, dns, set_gateway_rules=print
+            host_settings(tmp_path), DockerHost().replica, report=print, log=print, setup=NamespaceSetup(dns, print)
         )
         await part.start()
         join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
@@ -96,7 +96,8 @@ def test_container_does_not_start_without_its_policies(
             host.settle()
 
     async def test() -> None:
-        part = DockerContainers(host_settings(tmp_path), host.replica, report, print, None, set_gateway_rules=print)
+        setup = NamespaceSetup(None, print)
+        part = DockerContainers(host_settings(tmp_path), host.replica, report=report, log=print, setup=setup)
         await part.start()
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
         assert response[0] == status
@@ -106,14 +107,13 @@ def test_container_does_not_start_without_its_policies(
     run(test)
 
 
-@pytest.mark.parametrize(("driver", "is_ours"), [("weavemesh", True), ("bridge", False)])
+@pytest.mark.parametrize(("driver", "is_ours"), [("weavemesh", True), ("renamed", True), ("bridge", False)])
 def test_network_is_recognised_by_its_driver(driver: str, is_ours: bool) -> None:
     async def test() -> None:
         reports = []
         rules = GatewayRules(Docker(driver), print, print)
-        watcher = ContainerWatcher(
-            Docker(driver), Describer("weave.local."), reports.append, print, gateway_rules=rules
-        )
+        describer = Describer("weave.local.", drivers=(*DRIVERS, "renamed"))
+        watcher = ContainerWatcher(Docker(driver), describer, reports.append, print, gateway_rules=rules)
         await watcher.look()
         await watcher.settle()
         assert {item.network: item.is_ours for item in reports[-1].container.endpoints}["back"] == is_ours
