@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import select
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -24,6 +25,7 @@ from core.kernel.objects import (
     RetryLater,
 )
 from core.kernel.plan import plan
+from datapath.netlink import client, iproute
 from sim.world.kernel import FakeKernel
 from sim.world.runtime_owned import InnerObject
 from tests.kernel.datapath_world import MEMBERSHIP, MTU, Host, Namespace, devices, sh
@@ -192,6 +194,38 @@ def take_over(pod: Pod) -> Inside:
     return Inside("eth0-nic", OTHER_MAC, 1300, is_up=False, addresses=(IPV6,), gateways=())
 
 
+class Crash(BaseException):
+    """Ends an operation like the death of the agent, which nothing handles."""
+
+
+def crashes_in(action: Callable[[], None]) -> Iterator[None]:
+    """Run an action, crash before its first netlink change, and yield; then before the second, and so on."""
+    allowed = 0
+
+    def counted(send: Callable[..., None]) -> Callable[..., None]:
+        def send_or_crash(*args: object) -> None:
+            nonlocal allowed
+            if not allowed:
+                raise Crash
+            allowed -= 1
+            send(*args)
+
+        return send_or_crash
+
+    for count in itertools.count():
+        allowed = count
+        try:
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(client, "do", counted(client.do))
+                patch.setattr(iproute, "run", counted(iproute.run))
+                action()
+        except Crash:
+            yield
+        else:
+            assert count > 1, "the action must be interrupted between two changes"
+            return
+
+
 def test_runtimes_changes_are_not_observed_and_survive_a_repair_of_the_host_end(pod: Pod) -> None:
     pod.reconcile()
     assert pod.inside() == Inside()
@@ -208,6 +242,37 @@ def test_interrupted_setup_is_completed(pod: Pod) -> None:
     for _ in pod.plan():
         pod.execute(pod.plan()[0])
     assert (pod.plan(), pod.inside()) == ((), Inside())
+
+
+@pytest.mark.parametrize("pod", ["real"], indirect=True)
+def test_setup_is_completed_after_a_crash_within_an_operation(pod: RealPod) -> None:
+    pod.reconcile()
+    pod.delete(pod.pair)
+    for _ in crashes_in(pod.reconcile):
+        pod.reconcile()
+        assert pod.inside() == Inside()
+        assert [item.is_runtime_owned for item in pod.observe() if isinstance(item, ContainerVeth)] == [True]
+        pod.delete(pod.pair)
+
+
+@pytest.mark.parametrize("pod", ["real"], indirect=True)
+def test_interrupted_withdrawal_is_not_taken_for_the_runtimes(pod: RealPod) -> None:
+    pod.reconcile()
+    for _ in crashes_in(lambda: pod.reconcile(without=(pod.ipv6,))):
+        pod.reconcile(without=(pod.ipv6,))
+        assert pod.inside() == Inside(addresses=(IPV4,))
+        pod.reconcile()
+        assert pod.inside() == Inside()
+
+
+@pytest.mark.parametrize("pod", ["real"], indirect=True)
+def test_interrupted_change_of_the_mtu_is_not_taken_for_the_runtimes(pod: RealPod) -> None:
+    pod.reconcile()
+    for _ in crashes_in(lambda: pod.reconcile(replace(pod.pair, mtu=1350))):
+        pod.reconcile(replace(pod.pair, mtu=1350))
+        assert pod.inside() == Inside(mtu=1350)
+        pod.reconcile()
+        assert pod.inside() == Inside()
 
 
 def test_deleted_pair_is_recreated_and_handed_over_again(pod: Pod) -> None:
