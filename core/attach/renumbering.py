@@ -19,14 +19,7 @@ from core.facts.causes import Cause, Mark, Reason
 from core.facts.derived import Memo
 from core.facts.keys import attachment_key, link_key, name_key, read_address_key, read_attachment_key
 from core.facts.removed_peers import Position, position
-from core.facts.types import (
-    AddressRecord,
-    AttachmentRecord,
-    InterfaceRecord,
-    LinkRecord,
-    NameRecord,
-    put,
-)
+from core.facts.types import AddressRecord, AttachmentRecord, InterfaceRecord, LinkRecord, NameRecord, put
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.allocation.leases import RemoteLeases
 from core.ipam.allocation.pending_allocations import Callback

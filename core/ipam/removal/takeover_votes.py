@@ -17,12 +17,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.derived import Memo
 from core.facts.keys import fence_key, read_fence_key, takeover_key
-from core.facts.types import (
-    FenceRecord,
-    TakeoverRecord,
-    gone,
-    put,
-)
+from core.facts.types import FenceRecord, TakeoverRecord, gone, put
 from core.ipam.removal.quorum import ballot_of, required_voters
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName

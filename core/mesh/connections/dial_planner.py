@@ -7,9 +7,7 @@ from collections.abc import Mapping
 from core.context import Context
 from core.facts.derived import Memo
 from core.facts.keys import peer_key
-from core.facts.types import (
-    PeerRecord,
-)
+from core.facts.types import PeerRecord
 from core.mesh.connections.dial_plan import DialPlan, Rule
 from core.mesh.connections.dial_rules import Situation, plan_dials
 from core.mesh.connections.operator_splits import OperatorSplits
