@@ -1,7 +1,8 @@
 """Records which inputs a `Memo` reads, and which of them have changed since (`core.facts.derived`).
 
 An input is a name for some replicated state, such as the facts of one type. Whatever holds that state calls `read` in
-its accessors and `change` when it changes. Components call neither.
+its accessors and `change` when it changes. The store belongs to `crdt` and cannot, so code that reads or advances a
+stream there does it, with the stream's peer as the name.
 """
 
 from __future__ import annotations
