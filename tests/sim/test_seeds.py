@@ -20,7 +20,7 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
-SWARM_SEEDS = (*range(12), 23, 28, 137)
+SWARM_SEEDS = (*range(12), 23, 28, 27)
 """The last three seeds renumber a host, stall a disk and replace a host."""
 OPERATORS_SEEDS = range(100)
 RESPONSES_MIN = 100
