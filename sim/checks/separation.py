@@ -48,6 +48,15 @@ class _Promise:
     """Since when no connection has joined the groups."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Decision:
+    """Printed groups, with the stream of the command's host and its length at that time."""
+
+    sides: Sides
+    origin: Origin
+    seq: int
+
+
 class SeparationChecks:
     """Follows the commands that change targets."""
 
@@ -57,6 +66,7 @@ class SeparationChecks:
         self._paths = paths
         self._requests: dict[tuple[int, RequestId], Connect | Forget] = {}
         self._promises: list[_Promise] = []
+        self._decisions: list[_Decision] = []
         self._commanded_us = 0
         """When a host last started, or received or answered such a command."""
         self._split_us: dict[tuple[Pair, Pair], int] = {}
@@ -80,7 +90,7 @@ class SeparationChecks:
         if isinstance(command, Connect):
             self._simulation.targets.connected(host, command)
         elif sides := printed_sides(answer.reply.text, self._world.hosts):
-            self._printed(sides)
+            self._printed(host, sides)
 
     def crashed(self, host: Host) -> None:
         """Excuse what an interrupted `weave forget` may have printed."""
@@ -109,6 +119,10 @@ class SeparationChecks:
         self._simulation.targets.started(host)
         self._promises = [promise for promise in self._promises if _knows_of(host, promise)]
         self._end_promises(host, self._simulation.targets.of(host))
+        saved = [decision for decision in self._decisions if _has_saved(host, decision.origin, decision.seq)]
+        if saved and saved[-1] is not self._decisions[-1]:
+            # After a power failure or a restore, the journal may have an earlier command, but not the last one.
+            self._simulation.separations.add(saved[-1].sides)
 
     def _requested(self, host: Host, request: RequestId, command: Connect | Forget) -> None:
         self._commanded_us = self._world.now_us
@@ -120,8 +134,11 @@ class SeparationChecks:
             # Versions up to 0.12.0 separate hosts without saying so.
             self._excuse(host, removed)
 
-    def _printed(self, sides: Sides) -> None:
+    def _printed(self, host: Host, sides: Sides) -> None:
         """A command replaces the earlier ones, unless some hosts may not learn of it."""
+        assert host.replica is not None, "it has responded"
+        origin = host.replica.facts.me
+        self._decisions.append(_Decision(sides, origin, host.replica.store.seq(origin)))
         is_united = self._is_united()
         self._simulation.separations.add(sides, replaces_others=is_united)
         self._promises = [it for it in self._promises if it.apart_us is not None and _keeps_apart(sides, it.sides)]
@@ -214,8 +231,10 @@ def _knows_of(host: Host, promise: _Promise) -> bool:
     """Return whether a starting agent has the command in its journal, or has no journal and so knows no addresses."""
     if promise.heads is None or not isinstance(host.replica, Replica):
         return False
+    return not host.disk.synced.count or all(_has_saved(host, origin, seq) for origin, seq in promise.heads.items())
+
+
+def _has_saved(host: Host, origin: Origin, seq: int) -> bool:
+    """Return whether a host's journal has a stream up to a sequence number, or a later incarnation of it."""
     saved = host.disk.synced
-    return not saved.count or all(
-        saved.seq(origin) >= seq or any(other > origin for other in saved.incarnations(origin.peer))
-        for origin, seq in promise.heads.items()
-    )
+    return saved.seq(origin) >= seq or any(other > origin for other in saved.incarnations(origin.peer))

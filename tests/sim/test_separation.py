@@ -307,6 +307,23 @@ def test_only_printed_groups_excuse_hosts_and_only_until_they_are_joined() -> No
     assert not separations
 
 
+@pytest.mark.parametrize("is_in_backup", [False, True])
+def test_restored_host_is_excused_by_the_last_separation_that_it_knows(*, is_in_backup: bool) -> None:
+    """The second command puts b and d in one group, but b cannot tell d, which is behind a NAT."""
+    network = joined((*STAR[:3], HostSpec("d", (C,), behind_nat=True)))
+    network.perform(BackUp(D))
+    forget(network, D, C)
+    if is_in_backup:
+        network.perform(BackUp(D))
+    assert "  b, d\n" in forget(network, B, A)
+    network.wait(10_000)
+    assert all(network.perform(RollBack(D), Start(D)))
+    _, b, _, d = network.world.hosts
+    assert network.simulation.separations.may_be_apart(b, d) == is_in_backup
+    network.wait(120_000)
+    assert networks(network) == ("a b c | d" if is_in_backup else "a b c d")
+
+
 def test_simulator_reports_groups_that_merge() -> None:
     network = separate(joined())
     with (
