@@ -127,6 +127,7 @@ TARGETS = {
         "tests/docker/versions/test_project_outages.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_compose.py",
+        "tests/docs/test_hosts.py",
         "tests/docs/test_multicast.py",
         "tests/docs/test_replace_server.py::test_a_locked_network",
         "tests/docs/test_service_recipes.py",

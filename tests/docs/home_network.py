@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -22,6 +23,7 @@ from tests.support.busybox import busybox_image
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
 from tests.support.machine import Machine
+from tests.support.namespace_machine import ClusterMachine
 
 SERVER, DOMAIN = "vps", "shop.example.com"
 ADDRESSES = {SERVER: "203.0.113.5", "home1": "192.168.1.11", "home2": "192.168.1.12"}
@@ -134,6 +136,24 @@ def home_network(directory: Path, dockerd_options: tuple[str, ...] = ()) -> Iter
         for name in ADDRESSES:
             network.add(name, dockerd_options)
         network.add_traefik(programs)
+        yield network
+
+
+@contextmanager
+def network_without_docker(directory: Path, addresses: dict[str, str]) -> Iterator[HomeNetwork]:
+    """Run the router and a machine at each address, without agents. The machines resolve each other's names."""
+    with ExitStack() as stack:
+        router = Router()
+        stack.callback(router.power_off)
+        router("sh", "-ec", ROUTER, str(directory))
+        network = HomeNetwork(router, directory, directory, stack)
+        names = "".join(f"{address} {name}\n" for name, address in addresses.items())
+        for name, address in addresses.items():
+            machine = ClusterMachine(directory / name, name, str(Path(sys.executable).parent))
+            stack.callback(machine.die)
+            network.plug_in(machine, address)
+            machine.run("tee", "-a", "/etc/hosts", text=names)
+            network.shells[name] = stack.enter_context(Shell(machine.command("bash")))
         yield network
 
 

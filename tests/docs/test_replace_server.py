@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from tests.chaos.hosts import Router
 from tests.docs.example_runner import DOCS
 from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import Example, examples
-from tests.docs.home_network import ADDRESSES, ROUTER, SERVER, HomeNetwork
+from tests.docs.home_network import ADDRESSES, SERVER, HomeNetwork, network_without_docker
 from tests.docs.machines import Shell
 from tests.docs.tutorial_reader import follow
-from tests.support.namespace_machine import ClusterMachine, eventually
+from tests.support.namespace_machine import eventually
 
 PAGE, SECTION = DOCS / "how-to" / "hosts.md", "Replace the server"
 NEW_SERVER, HOMES = "vps2", ("home1", "home2")
@@ -34,16 +31,7 @@ ip netns exec web busybox httpd -p 80 -h /run/www >/dev/null 2>&1
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[HomeNetwork]:
     """The tutorial's hosts, without Docker but with an export, and a further server that has no agent yet."""
-    with ExitStack() as stack:
-        router = Router()
-        stack.callback(router.power_off)
-        router("sh", "-ec", ROUTER, str(tmp_path))
-        network = HomeNetwork(router, tmp_path, tmp_path, stack)
-        for name, address in ALL_ADDRESSES.items():
-            machine = ClusterMachine(tmp_path / name, name, str(Path(sys.executable).parent))
-            stack.callback(machine.die)
-            network.plug_in(machine, address)
-            network.shells[name] = stack.enter_context(Shell(machine.command("bash")))
+    with network_without_docker(tmp_path, ALL_ADDRESSES) as network:
         network.shells[SERVER].run("weave launch --secure")
         join = network.shells[SERVER].run("weave token 2>/dev/null")
         for name in HOMES:
