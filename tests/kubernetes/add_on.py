@@ -77,7 +77,12 @@ class NetworkedCluster(Cluster):
         )
         self.kubectl("create", "secret", "generic", "weave-passwd", *values, *SYSTEM)
         self.update(at_once=1)
-        eventually(self.is_encrypted, "all connections are encrypted")
+        try:
+            eventually(self.is_encrypted, "all connections are encrypted")
+        except AssertionError as error:
+            for node in (item["metadata"]["name"] for item in self.get("nodes")):
+                error.add_note(self.weave(node, "status") + self.weave(node, "status", "connections"))
+            raise
 
     def is_encrypted(self) -> bool:
         """Return whether every node has an encrypted connection to every other node."""
