@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 
 from core.facts.types import NameRecord
+from core.health.problems import Problem
 from core.types import Instant
 from core.views.projects.view import project_view
 from sim.actions import (
     BackUp,
     CutPower,
     Heal,
+    HostIndex,
     Kill,
     PlaceProject,
     PruneContainers,
@@ -127,6 +129,24 @@ def test_a_predecessors_names_go_before_the_project_is_placed_on_its_successor(n
     del network.simulation.docker.declared[A]
     reinstall_database_host(network)
     assert not keeps_database(network, B)
+
+
+@pytest.mark.parametrize(("database", "version"), [(A, "2"), (B, "1")], ids=["new file", "moved database"])
+def test_a_predecessor_does_not_disagree_with_what_all_hosts_have_applied_since(
+    network: SimulatedNetwork, database: HostIndex, version: str
+) -> None:
+    reinstall_database_host(network)
+    network.perform(*(PlaceProject(host, database, (A, B), version) for host in (A, B)))
+    network.wait(9_000)
+    for host in network.world.hosts:
+        problems = project_view(host.replica.describe(Instant(0, 0)), host.replica.facts).problems
+        assert Problem.PROJECT_DIFFERS not in [problem.kind for problem in problems]
+
+    network.perform(PlaceProject(B, database, (A, B), "3"))
+    network.wait(9_000)
+    replica = network.world.hosts[C].replica
+    problems = project_view(replica.describe(Instant(0, 0)), replica.facts).problems
+    assert Problem.PROJECT_DIFFERS in [problem.kind for problem in problems]
 
 
 def test_a_project_that_has_lost_its_last_container_to_a_reinstall_is_reported(network: SimulatedNetwork) -> None:
