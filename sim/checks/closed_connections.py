@@ -34,7 +34,9 @@ class ClosedConnections:
                 neighbour = world.hosts[connection.beyond(end).host]
                 pair = host.index, neighbour.config.peer
                 has_failed = world.network.is_cut(host.index, neighbour.index) or world.is_powered_off(neighbour.index)
-                self._worked_us[pair] = before.get(pair, world.now_us) if has_failed else world.now_us
+                # A paused agent detects nothing, and may read the end of the connection as soon as it resumes.
+                is_detectable = has_failed and not host.is_paused
+                self._worked_us[pair] = before.get(pair, world.now_us) if is_detectable else world.now_us
         for pair, worked_us in before.items():
             if pair not in self._worked_us and world.now_us - worked_us <= DETECTED_US:
                 self._closed_us[pair] = world.now_us
