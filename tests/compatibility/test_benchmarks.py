@@ -19,8 +19,8 @@ ROOT = Path(__file__).parents[2]
 PROGRAMS = sorted(path.stem for path in ROOT.glob("bench/*.py") if '"__main__"' in path.read_text("utf-8"))
 IN_SUITE = re.findall(r"^from bench\.(\w+) import", (ROOT / "bench/run.py").read_text("utf-8"), re.MULTILINE)
 """These run as parts of `bench.run`."""
-TIMEOUT_S = 2 * EMULATION_TIMEOUT_S
-"""The suite takes nearly half an hour beside other tests."""
+SUITE_TIMEOUT_S = 2 * EMULATION_TIMEOUT_S
+"""`bench.run` takes nearly half an hour beside other tests."""
 IN_GUEST = "instruction_counts"
 SIMULATED = ("ageing_network", "large_network")
 ARGUMENTS = {
@@ -41,7 +41,7 @@ def output_of(module: str, *args: str) -> str:
         env={**os.environ, SMALLEST_VARIABLE: "1"},
         capture_output=True,
         text=True,
-        timeout=TIMEOUT_S,
+        timeout=SUITE_TIMEOUT_S if module == "bench.run" else EMULATION_TIMEOUT_S,
     )
     assert result.returncode == 0, result.stdout + result.stderr
     return result.stdout
