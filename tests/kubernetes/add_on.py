@@ -80,20 +80,20 @@ class NetworkedCluster(Cluster):
         try:
             eventually(self.is_encrypted, "all connections are encrypted")
         except AssertionError as error:
-            for node in (item["metadata"]["name"] for item in self.get("nodes")):
+            for node in self._node_names():
                 error.add_note(self.weave(node, "status") + self.weave(node, "status", "connections"))
             raise
 
     def is_encrypted(self) -> bool:
         """Return whether every node has an encrypted connection to every other node."""
-        nodes = [item["metadata"]["name"] for item in self.get("nodes")]
+        nodes = self._node_names()
         output = "".join(self.weave(node, "status", "connections") for node in nodes)
         return len(re.findall(r"established +encrypted", output)) == len(nodes) * (len(nodes) - 1) > 0
 
     @contextmanager
     def new_agents(self) -> Iterator[None]:
         """After the `with` block, wait until the previous agents have exited and their replacements are ready."""
-        nodes = [item["metadata"]["name"] for item in self.get("nodes")]
+        nodes = self._node_names()
         before = {name: node for name, item in self.agents().items() if (node := item["spec"].get("nodeName")) in nodes}
         yield
         pending = dict(before)
@@ -125,7 +125,7 @@ class NetworkedCluster(Cluster):
 
     def are_agents_ready(self) -> bool:
         """Return whether every node has a ready agent."""
-        nodes = {item["metadata"]["name"] for item in self.get("nodes")}
+        nodes = set(self._node_names())
         ready_pods = [item for item in self.agents().values() if has_condition(item, "Ready")]
         ready = {item["spec"]["nodeName"] for item in ready_pods if "deletionTimestamp" not in item["metadata"]}
         return bool(nodes) and ready >= nodes
@@ -200,6 +200,9 @@ class NetworkedCluster(Cluster):
     def _agent_on(self, node: str) -> str:
         (name,) = (name for name, pod in self.agents().items() if pod["spec"].get("nodeName") == node)
         return name
+
+    def _node_names(self) -> list[str]:
+        return [item["metadata"]["name"] for item in self.get("nodes")]
 
     def _count_watches(self) -> int:
         """Return the number of watches on individual DaemonSets, which excludes the controllers' cluster-wide ones."""
