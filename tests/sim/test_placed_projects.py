@@ -49,6 +49,11 @@ def failing(network: SimulatedNetwork, host: int) -> list[str]:
     return list(project_view(replica.describe(Instant(0, 0)), replica.facts).by_name[PROJECT].failures)
 
 
+def problem_kinds(network: SimulatedNetwork, host: int) -> list[Problem]:
+    replica = network.world.hosts[host].replica
+    return [problem.kind for problem in project_view(replica.describe(Instant(0, 0)), replica.facts).problems]
+
+
 def keeps_database(network: SimulatedNetwork, host: int) -> bool:
     answers = network.world.hosts[host].served.get(NAME)
     return answers is not None and bool(answers.unreachable)
@@ -138,23 +143,19 @@ def test_a_predecessor_does_not_disagree_with_what_all_hosts_have_applied_since(
     reinstall_database_host(network)
     network.perform(*(PlaceProject(host, database, (A, B), version) for host in (A, B)))
     network.wait(9_000)
-    for host in network.world.hosts:
-        problems = project_view(host.replica.describe(Instant(0, 0)), host.replica.facts).problems
-        assert Problem.PROJECT_DIFFERS not in [problem.kind for problem in problems]
+    for host in (A, B, C):
+        assert Problem.PROJECT_DIFFERS not in problem_kinds(network, host)
 
     network.perform(PlaceProject(B, database, (A, B), "3"))
     network.wait(9_000)
-    replica = network.world.hosts[C].replica
-    problems = project_view(replica.describe(Instant(0, 0)), replica.facts).problems
-    assert Problem.PROJECT_DIFFERS in [problem.kind for problem in problems]
+    assert Problem.PROJECT_DIFFERS in problem_kinds(network, C)
 
 
 def test_a_project_that_has_lost_its_last_container_to_a_reinstall_is_reported(network: SimulatedNetwork) -> None:
     network.perform(StopPluginContainer(B, f"{WEB}1", is_kept=True))
     network.wait(5_000)
     reinstall_database_host(network)
-    replica = network.world.hosts[C].replica
-    assert project_view(replica.describe(Instant(0, 0)), replica.facts).problems
+    assert problem_kinds(network, C)
     assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
 
 
