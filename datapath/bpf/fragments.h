@@ -6,7 +6,8 @@
 //
 // Included by weave.bpf.c after conntrack.h, whose types it uses.
 
-// Set in the protocol of a record's key. The bits above it hold the scope.
+// Replaces the protocol in a record's key, because a later fragment of IPv6 may name an extension header instead. The bits
+// above it hold the scope.
 #define IN_FRAGMENTS 0x100
 #define SCOPE_SHIFT 9
 // The scope of a record that holds on the whole host. Any other scope is an ifindex: each receiver of a multicast datagram
@@ -19,7 +20,7 @@ static __always_inline void set_fragments_key(struct flow_key *key, const struct
 {
 	*key = packet->key;
 	key->ports = packet->id;
-	key->protocol |= IN_FRAGMENTS | scope << SCOPE_SHIFT;
+	key->protocol = IN_FRAGMENTS | scope << SCOPE_SHIFT;
 }
 
 // If a packet is a first fragment, record `caller` and `passed` of `struct flow` for the later ones.
