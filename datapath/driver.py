@@ -58,7 +58,8 @@ from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyDrop,
 from core.kernel.scope import EVERYTHING, Part
 from core.kernel.subnets import IsolatedSubnet
 from core.types import ShortId
-from datapath.bpf import network_policy
+from datapath import port_hold
+from datapath.bpf import network_policy, secondary_interfaces
 from datapath.bpf.network_policy import PolicyObject
 from datapath.bpf.programs import Neighbour, Programs, TreeValue
 from datapath.devices import (
@@ -127,12 +128,13 @@ class KernelDriver:
         secret_of: SecretLookup = lambda _: None,
         local_address_of: Callable[[str], str] = lambda _: "",
         sleeve: Sleeve | None = None,
+        resolvers: Callable[[], Sequence[str]] = tuple,
     ) -> None:
         """`port` is the UDP port of the overlay. `secret_of` returns the link secret of a session, 32 bytes; None when
         it is not known. `local_address_of` returns this host's IP address in a session; empty when it is not known.
 
         The sleeve listens on `host`, or on all addresses if that is empty. Without a `sleeve`, nothing reads the frames
-        that the kernel writes to the TAP device.
+        that the kernel writes to the TAP device. `resolvers` reads the addresses of the host's DNS servers.
         """
         self._bridge = bridge
         self._docker_bridge = docker_bridge
@@ -140,6 +142,7 @@ class KernelDriver:
         self._host = host
         self._secret_of = secret_of
         self._sleeve = sleeve
+        self._resolvers = resolvers
         self._port = port
         self._esp = Esp(port, secret_of, local_address_of)
         self.has_nat_rules = False
@@ -196,15 +199,18 @@ class KernelDriver:
             links = _with_retries(lambda: self._host_ends.every(self._programs.container_interfaces()))
         else:
             links = _with_retries(lambda: self._host_ends.named(part.interfaces))
+        all_pairs = functools.cache(lambda: links if part.is_everything else interfaces.interfaces(kind="veth"))
         for link in links:
             if link.alias:
-                objects.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index)))
+                objects.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index, all_pairs)))
         return tuple(objects)
 
-    def _observe_endpoint(self, link: Interface, bridge_index: int | None) -> tuple[KernelObject, ...]:
+    def _observe_endpoint(
+        self, link: Interface, bridge_index: int | None, all_pairs: Callable[[], Iterable[Interface]]
+    ) -> tuple[KernelObject, ...]:
         pair = libnetwork_veth.observe(link, bridge_index, self._programs)
         objects = tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
-        return (*objects, *network_policy.observe_port(objects, link.index, self._programs.policy))
+        return (*objects, *network_policy.observe_port(objects, link, self._programs, all_pairs))
 
     def _observe_devices(self) -> list[KernelObject]:
         objects: list[KernelObject] = []
@@ -262,6 +268,10 @@ class KernelDriver:
         """Return the loaded eBPF programs by name; none before the first dump. Any thread may call this."""
         return {} if self._opened_programs is None else self._opened_programs.fds
 
+    def is_covered(self, ifindex: int) -> bool:
+        """Return whether an interface's policies also apply to its container's others. Any thread may call this."""
+        return self._opened_programs is not None and any(self._opened_programs.secondaries.coverage(ifindex))
+
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""
         return tuple(link.name for link in interfaces.interfaces(kind="bridge") if link.name != self._bridge)
@@ -288,6 +298,8 @@ class KernelDriver:
 
     def remove_all(self) -> None:
         """Remove all objects of ours from the kernel. Raises: OSError."""
+        secondary_interfaces.detach_all()
+        port_hold.remove()
         for link in interfaces.interfaces():
             if link.kind == "veth" and (
                 container_interfaces.parse_alias(link.alias) is not None or libnetwork_veth.is_ours(link)
@@ -383,7 +395,9 @@ class KernelDriver:
     def _programs(self) -> Programs:
         if self._opened_programs is None:
             link = interfaces.find(self._port_name)
-            self._opened_programs = Programs(None if link is None else link.index, self._host)
+            self._opened_programs = Programs(
+                None if link is None else link.index, self._host, resolvers=self._resolvers
+            )
         return self._opened_programs
 
     def _list_operations(self) -> Iterable[tuple[type, Operations]]:
@@ -515,10 +529,10 @@ class KernelDriver:
         return nat.remove(self._bridge)
 
     def _ensure_policy(self, item: PolicyObject) -> None:
-        network_policy.ensure(item, self._bridge, self._programs.policy)
+        network_policy.ensure(item, self._bridge, self._programs)
 
     def _remove_policy(self, item: PolicyObject) -> bool:
-        return network_policy.remove(item, self._programs.policy)
+        return network_policy.remove(item, self._programs)
 
     def _observe_firewall(self) -> list[KernelObject]:
         table = _if_readable(lambda: overlay_firewall.observe(self._nftables_cache), None)

@@ -13,6 +13,7 @@ import contextlib
 import select
 import socket
 import struct
+from collections.abc import Callable
 from functools import reduce
 from operator import or_
 
@@ -22,6 +23,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
+from datapath.covered_namespaces import CoveredNamespaces
 from datapath.devices import tap
 from datapath.firewall import agent_ports, egress_policy
 from datapath.firewall.iptables_accept import CHAIN
@@ -76,6 +78,7 @@ class Monitor:
 
     - One of our links, or a bridge with a default name of Docker or Podman, has changed. The kernel also reports link
       changes that are irrelevant to us, so each link is compared with its last known state.
+    - A container whose policies cover all its interfaces has got another veth pair.
     - An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
     - IP forwarding was disabled on the host.
     - Something was deleted from one of `OUR_TABLES`, or our routing rule was deleted.
@@ -88,8 +91,11 @@ class Monitor:
     the pair is fully configured for the first time.
     """
 
-    def __init__(self, bridge: str = BRIDGE, port: int = VXLAN_PORT) -> None:
-        """Subscribe. `port` is the UDP port of the overlay. Raises: OSError."""
+    def __init__(
+        self, bridge: str = BRIDGE, port: int = VXLAN_PORT, *, is_covered: Callable[[int], bool] = lambda _: False
+    ) -> None:
+        """Subscribe. `port` is the UDP port of the overlay; `is_covered` is the driver's method. Raises: OSError."""
+        self._covered = CoveredNamespaces(is_covered)
         self._names = (bridge, f"vxlan-{port}", tap.NAME, DNS_SERVER_DEVICE)
         self._sockets = [subscribe(socket.NETLINK_ROUTE, GROUPS)]
         for family, groups in ((NETLINK_NETFILTER, NFT_GROUPS), (NETLINK_XFRM, XFRM_GROUPS)):
@@ -136,7 +142,7 @@ class Monitor:
     def _part_of(self, family: int, kind: int, body: bytes) -> Part:
         """Return the part that has changed according to a notification."""
         if family == socket.NETLINK_ROUTE and kind in (rtnl.RTM_NEWLINK, rtnl.RTM_DELLINK):
-            return self._part_of_link(kind, body)
+            return self._part_of_link(kind, body) | self._part_of_pair(kind, body)
         if family == NETLINK_XFRM:
             is_ours = kind in XFRM_CHANGES
         elif family == NETLINK_NETFILTER:
@@ -161,6 +167,16 @@ class Monitor:
             links = interfaces.interfaces()
             ours = (link for link in links if link.name in self._names or link.name.startswith(OUR_PREFIX))
             self._known_links = {link.index: _properties(link) for link in ours}
+            self._covered.set_links(links)
+
+    def _part_of_pair(self, kind: int, body: bytes) -> Part:
+        """Return the covered interfaces whose container has got the veth pair of a notification."""
+        if body[0] == socket.AF_BRIDGE:
+            return NOTHING
+        if kind == rtnl.RTM_DELLINK:
+            self._covered.link_deleted(body)
+            return NOTHING
+        return self._covered.link_changed(body)
 
     def _part_of_link(self, kind: int, body: bytes) -> Part:
         """Return the part that has changed according to a notification about an interface."""

@@ -52,8 +52,8 @@ class Loop:
         """Create the loop on the asyncio thread. `log` writes a log message, given its level and text."""
         self.is_final = False
         """Whether the user is stopping the agent permanently, rather than restarting it."""
-        self.before_stop: Callable[[], Coroutine[None, None, None]] | None = None
-        """A shutdown task that needs the replica. It must enforce its own timeout."""
+        self.before_stop: list[Callable[[], Coroutine[None, None, None]]] = []
+        """The shutdown tasks that need the replica. Each must enforce its own timeout."""
         self.job_failures = JobFailures(log)
         self._stopping: asyncio.Task[None] | None = None
         self._asyncio = asyncio.get_running_loop()
@@ -134,11 +134,14 @@ class Loop:
     def stop(self, *, is_final: bool = False) -> None:
         """Stop the loop without an error. `is_final` means that no other agent will follow."""
         self.is_final = self.is_final or is_final
-        if self.before_stop is None:
+        if not self.before_stop:
             self._finish()
         elif self._stopping is None:
-            self._stopping = self._asyncio.create_task(self.before_stop())
+            self._stopping = self._asyncio.create_task(self._run_shutdown_tasks())
             self._stopping.add_done_callback(self._finish)
+
+    async def _run_shutdown_tasks(self) -> None:
+        await asyncio.gather(*(task() for task in self.before_stop))
 
     def _finish(self, work: asyncio.Task[None] | None = None) -> None:
         error = None if work is None or work.cancelled() else work.exception()

@@ -74,7 +74,8 @@ def _placeholder(document: str) -> str:
     If the selector itself is too long, the placeholder selects every container in its scope.
     """
     parsed = json.loads(document)
-    spec, about = parsed.get("spec"), {**parsed["metadata"], "annotations": {LEFT_OUT: "rules"}}
+    annotations = {**parsed["metadata"].get("annotations", {}), LEFT_OUT: "rules"}
+    spec, about = parsed.get("spec"), {**parsed["metadata"], "annotations": annotations}
     about.pop("labels", None)
     short = {**parsed, "metadata": about}
     if isinstance(spec, dict):

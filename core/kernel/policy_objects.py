@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import lru_cache
-from typing import NewType
+from typing import NamedTuple, NewType
 
 from core.kernel.stage import Stage
 
@@ -32,6 +32,16 @@ ANY_PROTOCOL = 0
 PORT_BITS = 16
 Key = tuple[str | int, ...]
 """Identifies a map entry."""
+
+
+class Coverage(NamedTuple):
+    """The directions in which a container's policies also apply to its veth pairs outside the overlay."""
+
+    ingress: bool
+    egress: bool
+
+
+UNCOVERED = Coverage(ingress=False, egress=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +70,17 @@ class PolicyPort:
     """Its IP addresses without prefix lengths, IPv4 and IPv6, ascending as text."""
     may_forward: bool = False
     """It may also send from addresses that no container has; see `core.policy.forwarding`."""
+    covers_ingress: bool = False
+    covers_egress: bool = False
+    """See `Coverage`."""
+    is_intact: bool = True
+    """All the pairs that it covers have their programs. Always True in the desired state."""
 
     stage = Stage.ADDRESS
+
+    @property
+    def coverage(self) -> Coverage:
+        return Coverage(self.covers_ingress, self.covers_egress)
 
     @property
     def key(self) -> tuple[str, ...]:
@@ -218,6 +237,7 @@ class DropReason(IntEnum):
     NOT_IP = 4
     UNREADABLE = 5
     NO_CONNECTION = 6
+    OVERLAY_ADDRESS = 7
 
 
 @dataclass(frozen=True, slots=True)

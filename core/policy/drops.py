@@ -21,6 +21,7 @@ REASONS: dict[int, str] = {
     DropReason.NOT_IP: "a policy isolates {container}, and cannot check VLAN-tagged or non-IP frames",
     DropReason.UNREADABLE: "the packet is truncated, or has headers that policies cannot check",
     DropReason.NO_CONNECTION: "a fragment or an ICMP error that belongs to no allowed connection",
+    DropReason.OVERLAY_ADDRESS: "it arrived on Docker's bridge with a source address of the overlay",
 }
 
 

@@ -38,6 +38,7 @@ from core.policy.forwarding import may_forward, requests_forwarding
 from core.policy.model import Policy
 from core.policy.registry import PolicyId, PolicyRegistry
 from core.policy.status import PolicyState
+from core.policy.workloads import workload_of
 from core.types import PeerName, RequestId, address_text, cidr_of
 
 REPORT_TIMER = "policy/report"
@@ -88,6 +89,12 @@ class Enforcement(Component):
     def is_writer(self) -> bool:
         """Return whether this host copies the policies of its Kubernetes cluster into facts. O(nodes) after changes."""
         return self._is_writer(self._context.nodes, self._context.network.reached)
+
+    def may_cover(self, holder: str) -> bool:
+        """Return whether policies apply to all interfaces of a local container, or may once its labels are known."""
+        if workload_of(self._context.facts, self._context.me, holder) is None:
+            return any(policy.covers_all for policy in self.tables.policies.values())
+        return any(self.tables.sets_of((self._context.me, holder)).coverage)
 
     def take_change(self) -> PolicyChange | None:
         """Return what has changed in the tables since the last call; None if nothing has."""
@@ -248,8 +255,12 @@ class Enforcement(Component):
         record = self._context.facts.get(self._context.me, key, AttachmentRecord)
         own = () if record is None else record.addresses
         addresses = tuple(sorted(address_text(cidr_of(text).address) for text in own))
-        forwards = may_forward(self.tables.classes, workload)
-        return PolicyPort(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses, forwards)
+        return PolicyPort(
+            *(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses),
+            may_forward=may_forward(self.tables.classes, workload),
+            covers_ingress=sets.coverage.ingress,
+            covers_egress=sets.coverage.egress,
+        )
 
     def _build_firewall(self) -> EgressFirewall | None:
         sources = {

@@ -23,6 +23,7 @@ from core.facts.record_register import KUBERNETES, REMOVED_MAX, REVISION_MAX, Re
 from core.facts.types import NodeRecord, PolicyRecord, gone, put
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
+from core.policy.coverage import ALL, INTERFACES
 from core.policy.digest import digest
 from core.policy.model import Policy, policy_within
 from core.policy.parse_network_policy import (
@@ -30,6 +31,7 @@ from core.policy.parse_network_policy import (
     DEFAULT_NAMESPACE,
     fail_closed_policy_of,
     identity_of,
+    interfaces_of,
     label_name,
     policy_of,
 )
@@ -212,7 +214,9 @@ class PolicyRegistry:
 
     def _count(self, known: Known, change: int) -> None:
         """Add an entry to the digest, or remove it. An entry that several clusters share is included once."""
-        number = digest((known.key, known.record.document))
+        # An older host stores the annotation and ignores it, so it must not count as enforcing such a policy.
+        covers_all = isinstance(known.content, Policy) and known.content.covers_all
+        number = digest((known.key, known.record.document, ALL) if covers_all else (known.key, known.record.document))
         count = self._counts.pop(number, 0)
         if count + change:
             self._counts[number] = count + change
@@ -401,7 +405,7 @@ def validated(sources: tuple[str, ...]) -> dict[str, str]:
         document = _loaded(source)
         if document.get("kind") != NAMESPACE:
             policy_of(document)
-        key, canonical = _canonical(document)
+        key, canonical = _canonical(document, keeps_annotation=True)
         title = key.removeprefix("policy/")
         if not fits(canonical):
             raise PolicyError(f"{title} is too large, even when compressed; split it into several policies")
@@ -420,6 +424,7 @@ def _known(key: str, record: PolicyRecord) -> Known | None:
         if document.get("kind") == NAMESPACE:
             return Known(key, _namespace(document), record)
         policy = policy_within(fail_closed_policy_of(document), record.cluster)
+        policy = replace(policy, covers_all=interfaces_of(document) == ALL)
         return Known(key, replace(policy, problem=TOO_LARGE) if is_placeholder(document) else policy, record)
     except PolicyError:
         return None
@@ -436,15 +441,17 @@ def _loaded(document: str) -> dict[str, Any]:
     return parsed
 
 
-def _canonical(document: dict[str, Any]) -> tuple[str, str]:
-    """Return the key of an object, and the part of it that matters, as JSON."""
+def _canonical(document: dict[str, Any], *, keeps_annotation: bool = False) -> tuple[str, str]:
+    """Return the key of an object, and the part of it that matters, as JSON. In Kubernetes, no annotation does."""
     if document.get("kind") == NAMESPACE:
         name, labels = _namespace(document)
         key = policy_key(name, "")
         kept: dict[str, Any] = {"kind": NAMESPACE, "metadata": {"name": name, "labels": labels}}
     else:
         kind, namespace, name = identity_of(document)
-        about = {"name": name, **({"namespace": namespace} if namespace else {})}
+        about: dict[str, Any] = {"name": name, **({"namespace": namespace} if namespace else {})}
+        if keeps_annotation and interfaces_of(document) == ALL:
+            about["annotations"] = {INTERFACES: ALL}
         key = policy_key(namespace, name)
         kept = {"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": about, "spec": document.get("spec")}
     return key, json.dumps(kept, sort_keys=True, separators=(",", ":"), ensure_ascii=False)

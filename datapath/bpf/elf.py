@@ -16,7 +16,7 @@ MAPS = "maps"
 MAP_SIZE = 20
 PROGRAMS = (
     *("vxlan_out", "vxlan_in", "tap_in", "underlay_in", "from_container", "to_container", "from_names"),
-    *("from_host", "to_host", "to_gateway", "from_gateway"),
+    *("from_host", "to_host", "to_gateway", "from_gateway", "from_secondary", "to_secondary"),
 )
 SECTION_SYMBOLS, SECTION_RELOCATIONS = 2, 9
 RELOCATE_MAP = 1

@@ -20,7 +20,8 @@ static __always_inline void set_fragments_key(struct flow_key *key, const struct
 {
 	*key = packet->key;
 	key->ports = packet->id;
-	key->protocol = IN_FRAGMENTS | scope << SCOPE_SHIFT;
+	key->protocol = 0;
+	key->scoped_protocol |= IN_FRAGMENTS | scope << SCOPE_SHIFT;
 }
 
 // If a packet is a first fragment, record `caller` and `passed` of `struct flow` for the later ones.

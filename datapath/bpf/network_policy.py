@@ -8,11 +8,12 @@ overlay are in nftables (`datapath.firewall.egress_policy`).
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.policy_objects import (
     NO_SET,
+    UNCOVERED,
     EgressFirewall,
     PolicyChange,
     PolicyDrop,
@@ -20,33 +21,39 @@ from core.kernel.policy_objects import (
     PolicyTables,
 )
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
+from datapath.bpf.programs import Programs
 from datapath.firewall import egress_policy
 from datapath.kernel_errors import OPERATING_ERRORS, ObjectConflict
-from datapath.netlink.interfaces import find, find_created
+from datapath.netlink.interfaces import Interface, find, find_created
 
 PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
 
 
-def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps) -> Iterator[PolicyPort]:
-    """Yield the policy state of a veth pair, if it has any, given its objects and its host-side ifindex."""
-    policy = maps.port(ifindex)
+def observe_port(
+    pair: tuple[KernelObject, ...], link: Interface, programs: Programs, all_pairs: Callable[[], Iterable[Interface]]
+) -> Iterator[PolicyPort]:
+    """Yield the policy state of a veth pair, if it has any, given its objects and its host end. Raises: OSError.
+
+    `all_pairs` returns the host's veth pairs, and is called only for a covered container.
+    """
+    policy, coverage = programs.policy.port(link.index), programs.secondaries.coverage(link.index)
     for item in pair[:1]:
         if policy is not None and isinstance(item, ContainerVeth | LibnetworkVeth):
-            sets = (policy.into, policy.out_of)
-            yield PolicyPort(item.container, item.ifname, item.host_ifname, *sets, policy.addresses, policy.may_forward)
+            yield PolicyPort(
+                *(item.container, item.ifname, item.host_ifname, policy.into, policy.out_of, policy.addresses),
+                may_forward=policy.may_forward,
+                covers_ingress=coverage.ingress,
+                covers_egress=coverage.egress,
+                is_intact=not any(coverage) or programs.secondaries.is_intact(link, all_pairs()),
+            )
 
 
-def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
+def ensure(item: PolicyObject, bridge: str, programs: Programs) -> None:
     """Create or update an object. Raises: OSError, ObjectConflict."""
+    maps = programs.policy
     match item:
         case PolicyPort():
-            if item.out_of != NO_SET:
-                # Add the rule first, so that no packet bypasses the egress check.
-                egress_policy.ensure_routing_rule(bridge)
-            policy = PortPolicy(item.into, item.out_of, item.addresses, item.may_forward)
-            maps.set_port(find_created(item.host_ifname).index, policy)
-            if item.out_of == NO_SET:
-                _drop_routing_rule(maps)
+            _ensure_port(item, bridge, programs)
         case EgressFirewall():
             # This also creates the routing rule, which must be removed even if no interface ever gets an egress policy.
             maps.had_senders = True
@@ -57,12 +64,13 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
             raise ObjectConflict("the network policy tables can be changed only by PolicyChange")
 
 
-def remove(item: PolicyObject, maps: PolicyMaps) -> bool:
+def remove(item: PolicyObject, programs: Programs) -> bool:
     """Remove an object; return whether it existed. Raises: OSError."""
-    existed = False
-    if isinstance(item, PolicyPort):
-        link = find(item.host_ifname)
-        existed = link is not None and maps.remove_port(link.index)
+    maps, existed = programs.policy, False
+    if isinstance(item, PolicyPort) and (link := find(item.host_ifname)):
+        # This comes first, so that the secondary interfaces never lack policies while another interface has them.
+        programs.secondaries.set(link.index, UNCOVERED)
+        existed = maps.remove_port(link.index)
     elif isinstance(item, EgressFirewall):
         existed = egress_policy.remove()
     _drop_routing_rule(maps)
@@ -76,6 +84,20 @@ def drops(maps: PolicyMaps) -> tuple[PolicyDrop, ...]:
         # Without nftables, there is no such table.
         recent += egress_policy.drops()
     return tuple(sorted(recent, key=lambda drop: drop.age_ms))
+
+
+def _ensure_port(item: PolicyPort, bridge: str, programs: Programs) -> None:
+    if item.out_of != NO_SET:
+        # Add the rule first, so that no packet bypasses the egress check.
+        egress_policy.ensure_routing_rule(bridge)
+    maps, ifindex = programs.policy, find_created(item.host_ifname).index
+    maps.set_port(ifindex, PortPolicy(item.into, item.out_of, item.addresses, item.may_forward))
+    # A held port is released once it has its programs, so they come after the policies.
+    programs.secondaries.set(ifindex, item.coverage)
+    if any(item.coverage):
+        maps.bump_epoch()
+    if item.out_of == NO_SET:
+        _drop_routing_rule(maps)
 
 
 def _drop_routing_rule(maps: PolicyMaps) -> None:

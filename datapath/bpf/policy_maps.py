@@ -112,7 +112,7 @@ class PolicyMaps:
         """Set the policies of an interface. Raises: OSError (ENOSPC when a map is full)."""
         tag = self._tags.get(ifindex) or self._free_tag()
         side = SIDE.pack(ifindex, policy.into, policy.out_of, tag)
-        keys = tuple(map(_packed, policy.addresses))
+        keys = tuple(map(packed_address, policy.addresses))
         ipv4 = next((key for key in keys if key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
         ipv6 = next((key for key in keys if not key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
         self._update("tags", KEY.pack(tag), KEY.pack(ifindex))
@@ -129,7 +129,7 @@ class PolicyMaps:
         if policy.out_of != NO_SET:
             self._egress_interfaces[ifindex], self.had_senders = None, True
         self._forget_addresses(ifindex, keys)
-        self._bump_epoch()
+        self.bump_epoch()
 
     def remove_port(self, ifindex: int) -> bool:
         """Remove the policies of an interface; return whether it had any."""
@@ -141,7 +141,7 @@ class PolicyMaps:
         syscall.map_delete(self._maps["forwarders"], KEY.pack(ifindex))
         syscall.map_delete(self._maps["tags"], KEY.pack(tag))
         self._forget_addresses(ifindex, ())
-        self._bump_epoch()
+        self.bump_epoch()
         return True
 
     # Cluster-wide tables.
@@ -167,12 +167,12 @@ class PolicyMaps:
                 name, key, value = _element(entry)
                 self._update(name, key, value)
         finally:
-            self._bump_epoch()
+            self.bump_epoch()
         for entry in change.removed:
             name, key, _ = _element(entry)
             syscall.map_delete(self._maps[name], key)
         if not all(isinstance(entry, PolicyRule) for entry in change.removed):
-            self._bump_epoch()
+            self.bump_epoch()
 
     # Drops.
 
@@ -213,7 +213,8 @@ class PolicyMaps:
             syscall.map_delete(self._maps["owners"], key)
             del self._addresses[key]
 
-    def _bump_epoch(self) -> None:
+    def bump_epoch(self) -> None:
+        """Make the programs evaluate each connection again. Raises: OSError."""
         value = bytearray(syscall.map_lookup(self._maps["home"], bytes(4), HOME_SIZE) or bytes(HOME_SIZE))
         _, epoch = STATE.unpack_from(value, STATE_AT)
         STATE.pack_into(value, STATE_AT, bool(self._tags), epoch + 1 & EPOCH_MASK)
@@ -246,11 +247,11 @@ def _element(entry: PolicyEntry) -> tuple[str, bytes, bytes]:
     """Return the map name, key and value of an entry."""
     match entry:
         case AddressClass(address, class_id):
-            return "classes", _packed(address), KEY.pack(class_id)
+            return "classes", packed_address(address), KEY.pack(class_id)
         case BlockClass(cidr, class_id):
             network = ipaddress.ip_network(cidr)
             bits = network.prefixlen + (IPV4_BITS if network.version == 4 else 0)
-            return "blocks", PREFIX.pack(bits, _packed(str(network.network_address))), KEY.pack(class_id)
+            return "blocks", PREFIX.pack(bits, packed_address(str(network.network_address))), KEY.pack(class_id)
         case PolicyRule():
             bits = PROTOCOL_BITS if entry.protocol == ANY_PROTOCOL else PORT_AT_BITS + entry.port_bits
             port = int.from_bytes(entry.port.to_bytes(2, "big"), "little")
@@ -258,7 +259,8 @@ def _element(entry: PolicyEntry) -> tuple[str, bytes, bytes]:
             return "rules", key, KEY.pack(entry.is_allowed)
 
 
-def _packed(address: str) -> bytes:
+def packed_address(address: str) -> bytes:
+    """Return a `struct address`."""
     parsed = ipaddress.ip_address(address)
     return IPV4_PREFIX + parsed.packed if parsed.version == 4 else parsed.packed
 

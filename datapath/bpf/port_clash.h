@@ -87,7 +87,7 @@ static __always_inline int has_moves(void)
 static __always_inline void set_path_key(struct flow_key *key, const struct flow_key *tuple, __u32 end, __u32 path)
 {
 	*key = *tuple;
-	key->protocol |= (end | path << END_BITS) << SCOPE_SHIFT;
+	key->scoped_protocol |= (end | path << END_BITS) << SCOPE_SHIFT;
 }
 
 static __always_inline void set_port(struct flow_key *key, __u32 end, __be16 port)

@@ -157,7 +157,7 @@ static __always_inline struct address of_words(__u64 first, __u64 second, __u64 
 // Record that a packet's connection has its socket on this host. A forwarded packet has no socket.
 static __always_inline void note_end(struct __sk_buff *skb)
 {
-	struct flow_key end = { .protocol = IPPROTO_TCP };
+	struct flow_key end = { .scoped_protocol = IPPROTO_TCP };
 	struct bpf_sock *sock = skb->sk;
 	// Packets from a TAP device have a socket as well, which belongs to no family.
 	if (!sock || (sock->family != AF_INET && sock->family != AF_INET6))
@@ -248,7 +248,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 static __always_inline int ends_here(struct __sk_buff *skb, const struct outer *outer, __u64 now)
 {
 	struct header header = {};
-	struct flow_key end = { .protocol = IPPROTO_TCP };
+	struct flow_key end = { .scoped_protocol = IPPROTO_TCP };
 	if (read_header(skb, outer->inner.protocol, ETH_HLEN + sizeof(*outer), &header) < 0 || header.protocol != IPPROTO_TCP
 	    || header.part != WHOLE || read_ports(skb, &header, &end.ports) < 0)
 		return 0;

@@ -40,9 +40,21 @@ class PeerNamespaces:
         if link.peer_netns_id is None:
             return OWN
         path = self._paths.get(link.peer_netns_id)
-        if path is None or _id_of(path) != link.peer_netns_id:
-            self._paths = {number: path for path in _namespace_paths() if (number := _id_of(path)) is not None}
+        if path is None or namespace_id(path) != link.peer_netns_id:
+            self._paths = {number: path for path in _namespace_paths() if (number := namespace_id(path)) is not None}
         return self._paths.get(link.peer_netns_id)
+
+
+def namespace_id(path: str) -> int | None:
+    """Return the ID by which this thread's namespace knows the one at a path; None if there is none."""
+    try:
+        with opened(path) as fd:
+            request = RTGENMSG + client.attribute(NETNSA_FD, struct.pack("=I", fd))
+            response = client.get(socket.NETLINK_ROUTE, RTM_GETNSID, request)
+    except UNREACHABLE:
+        return None
+    (number,) = struct.unpack("=i", client.value_of(response[len(RTGENMSG) :], NETNSA_NSID))
+    return None if number < 0 else int(number)
 
 
 def _namespace_paths() -> Iterator[str]:
@@ -59,15 +71,3 @@ def _namespace_paths() -> Iterator[str]:
         if (status.st_dev, status.st_ino) not in seen:
             seen.add((status.st_dev, status.st_ino))
             yield path
-
-
-def _id_of(path: str) -> int | None:
-    """Return the ID by which this thread's namespace knows the one at a path; None if there is none."""
-    try:
-        with opened(path) as fd:
-            request = RTGENMSG + client.attribute(NETNSA_FD, struct.pack("=I", fd))
-            response = client.get(socket.NETLINK_ROUTE, RTM_GETNSID, request)
-    except UNREACHABLE:
-        return None
-    (number,) = struct.unpack("=i", client.value_of(response[len(RTGENMSG) :], NETNSA_NSID))
-    return None if number < 0 else int(number)

@@ -34,6 +34,7 @@ from adapters.agent.watchers.sleeve_watch import SleeveWatch
 from adapters.agent.watchers.traffic_watch import TrafficWatch
 from adapters.agent.watchers.underlay_watch import PeriodicJob, UnderlayWatch
 from adapters.agent.wiring.user_facing import user_facing_parts
+from adapters.shared.dns.resolv_conf import servers_of_docker
 from adapters.shared.log import Log
 from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import Settings
@@ -82,6 +83,7 @@ def create_components(
         secret_of=keyring.secret_of,
         local_address_of=keyring.local_address_of,
         sleeve=sleeve,
+        resolvers=servers_of_docker,
     )
     if not config.dns:
         dns_redirect.remove()
@@ -113,7 +115,7 @@ def create_components(
             on_dial_failed=host_log.dial_failed,
             log=log.write,
         ),
-        KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
+        KernelWatch(Monitor(config.bridge, config.vxlan_port, is_covered=driver.is_covered), loop.report),
         DeviceReadiness(replica.reconciler),
         ForeignRulesWatch(driver, legacy_fingerprint, loop),
         RuntimeBridges(settings.proxy, driver, loop.report),

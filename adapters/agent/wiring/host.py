@@ -133,7 +133,8 @@ def lacking() -> tuple[str, ...]:
 def diagnose_host(settings: Settings) -> Iterator[Finding]:
     """Run the checks of `weave doctor`. Any change made for a check is undone."""
     from adapters.agent.doctor.host_checks import host_findings, needs_inbound_connections
-    from datapath.checks.diagnostics import LaunchSettings, kernel_findings
+    from adapters.shared.agent_process import running_pid
+    from datapath.checks.diagnostics import LaunchSettings, kernel_findings, leftover_hold_findings
 
     config = settings.config
     case = LaunchSettings(
@@ -151,6 +152,8 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
     yield from kernel_findings(case)
     if os.geteuid() == 0:
         yield from _bridged_guests(settings)
+        if running_pid(settings.runtime) is None:
+            yield from leftover_hold_findings()
     reported: OrderedSet[str] = OrderedSet()
     for finding in host_findings(settings):
         reported.add(finding.kind)

@@ -40,6 +40,7 @@ from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.docker.containers import DockerContainers, NamespaceSetup
 from adapters.agent.runtimes.docker.findings import ContainerFindings
 from adapters.agent.runtimes.docker.plugin_queries import PluginQueries
+from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
 from adapters.agent.status_reader import StatusReader
@@ -60,6 +61,7 @@ from datapath.firewall import dns_relay
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.gateway_bridge import set_rules
 from datapath.firewall.published_ports import PortsTable
+from datapath.port_hold import PortHold
 
 
 def user_facing_parts(
@@ -79,8 +81,10 @@ def user_facing_parts(
     """
     config, report, write_log = settings.config, loop.report, log.write
     requests, kernel = Requests(report), KernelAccess(loop, driver)
+    hold = StartHold(replica, PortHold())
+    loop.before_stop.append(hold.finish)
     if config.ephemeral_ms:
-        loop.before_stop = partial(hand_back_at_shutdown, requests.command, write_log)
+        loop.before_stop.append(partial(hand_back_at_shutdown, requests.command, write_log))
     commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
     connector = Connector(containers, requests.submit, report)
     redirect, ports = RedirectTable(), PortsTable(config.bridge)
@@ -97,7 +101,9 @@ def user_facing_parts(
         Alarm(Problem.FIREWALL, redirect.alarm),
         Alarm(Problem.FIREWALL, ports.alarm),
         *more,
-        DockerContainers(settings, replica, report=report, log=write_log, setup=NamespaceSetup(relays, set_rules)),
+        DockerContainers(
+            settings, replica, report=report, log=write_log, setup=NamespaceSetup(relays, set_rules, hold)
+        ),
         discovery(settings, report, write_log),
     ]
     node = None

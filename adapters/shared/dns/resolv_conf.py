@@ -27,6 +27,8 @@ SIZE_MAX = 65_536
 """Bytes of the file that are read."""
 LOCAL = (("127.0.0.1", DNS_PORT),)
 """The server that is used if the file lists none or does not exist."""
+DOCKERS_FILES = ("/etc/resolv.conf", "/run/systemd/resolve/resolv.conf")
+"""The files from which Docker takes the DNS servers of its containers. Source: libnetwork, `resolvconf.Path`."""
 _NAMESERVER = re.compile(r"\s*nameserver\s+([^\s;#]+)")
 
 
@@ -69,6 +71,13 @@ class ResolvConf:
             self._known, self._servers = state, servers
         except OSError:
             self._servers = self._servers or LOCAL
+
+
+def servers_of_docker() -> tuple[str, ...]:
+    """Return the addresses of the host's DNS servers that a Docker container queries over its bridge. Never raises."""
+    servers = (address for path in DOCKERS_FILES for address, _ in ResolvConf(path).servers(0, ()))
+    addresses = (ipaddress.ip_address(address.partition("%")[0]) for address in servers)
+    return tuple(dict.fromkeys(str(address) for address in addresses if not address.is_loopback))
 
 
 def servers_of(content: bytes) -> tuple[tuple[str, int], ...]:

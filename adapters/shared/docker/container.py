@@ -119,6 +119,8 @@ class DockerContainer(NamedTuple):
     """Each as `80/tcp`."""
     published_ports: Mapping[str, tuple[str, ...]]
     """The host's ports for each port of the container that is published."""
+    port_bindings: tuple[tuple[str, str, str], ...]
+    """The host's address and port, and the container's port, for each of these."""
     sandbox_key: str
     """Where the daemon has mounted the network namespace."""
     mounts: tuple[Mount, ...]
@@ -199,6 +201,7 @@ def parse_container(document: Json) -> DockerContainer:
         networks={name: _network(_object(item)) for name, item in _object(network.get("Networks")).items()},
         exposed_ports=tuple(_object(config.get("ExposedPorts"))),
         published_ports=_published_ports(_object(network.get("Ports"))),
+        port_bindings=_port_bindings(_object(network.get("Ports"))),
         sandbox_key=_text(network.get("SandboxKey")),
         mounts=tuple(_mount(_object(item)) for item in mounts),
         hosts_path=_text(document.get("HostsPath")),
@@ -243,6 +246,11 @@ def _published_ports(ports: Json) -> dict[str, tuple[str, ...]]:
         for port, bindings in ports.items()
         if _list(bindings)
     }
+
+
+def _port_bindings(ports: Json) -> tuple[tuple[str, str, str], ...]:
+    bindings = ((port, _object(binding)) for port, bindings in ports.items() for binding in _list(bindings))
+    return tuple((_text(binding.get("HostIp")), _text(binding.get("HostPort")), port) for port, binding in bindings)
 
 
 def _mount(mount: Json) -> Mount:

@@ -15,6 +15,7 @@ from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
 from adapters.agent.runtimes.docker.declaration_files import watch_declarations
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules, SetRules
+from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker
@@ -39,11 +40,12 @@ POLICY_S, POLL_S = 10.0, 0.005
 
 @dataclass(frozen=True, slots=True)
 class NamespaceSetup:
-    """Installs the agent's rules in the network namespaces of containers."""
+    """Installs the agent's rules in and around the network namespaces of containers."""
 
     relays: Relays | None
     """None if DNS is disabled."""
     set_gateway_rules: SetRules
+    hold: StartHold
 
 
 class DockerContainers(AgentPart):
@@ -58,6 +60,7 @@ class DockerContainers(AgentPart):
         self._log = log
         self._relays = setup.relays
         self._set_gateway_rules = setup.set_gateway_rules
+        self._hold = setup.hold
         self._watcher: ContainerWatcher | None = None
 
     def routes(self) -> Iterable[Route]:
@@ -65,8 +68,8 @@ class DockerContainers(AgentPart):
         yield Route("POST", "/docker/join", self._join, Audience.ROOT)
 
     def problems(self) -> Iterable[ReportedProblem]:
-        """Return the watcher's problems."""
-        return () if self._watcher is None else self._watcher.problems()
+        """Return the watcher's problems, and those of the hold."""
+        return () if self._watcher is None else (*self._watcher.problems(), *self._hold.problems())
 
     async def start(self) -> None:
         """Create the watcher. Raises: StartError."""
@@ -91,6 +94,7 @@ class DockerContainers(AgentPart):
         )
         rules = GatewayRules(docker, self._set_gateway_rules, self._log)
         self._watcher = ContainerWatcher(docker, describer, self._report, self._log, gateway_rules=rules)
+        self._watcher.on_connected = self._hold.connected
 
     async def run(self) -> None:
         """Watch until cancelled."""
@@ -100,6 +104,7 @@ class DockerContainers(AgentPart):
                 self._watcher.run(),
                 keep_running("reading placed projects", watch),
                 keep_running("maintaining the containers' gateway rules", self._watcher.gateway_rules.run),
+                keep_running("releasing the ports of starting containers", self._hold.run),
             )
 
     async def close(self, *, is_final: bool = False) -> None:
@@ -120,9 +125,22 @@ class DockerContainers(AgentPart):
             await self._watcher.join(join)
             if self._relays is not None and join.sandbox and self._watcher.describer.has_relay(join.network):
                 await self._relays.install(ENDPOINT + join.endpoint, join.sandbox)
-            if join.container and (why := await self._await_policies(ENDPOINT + join.endpoint)):
+            if why := await self._protect(join):
                 return web.Response(status=409, text=f"the container would start without its network policies: {why}\n")
         return web.Response(status=204)
+
+    async def _protect(self, join: Join) -> str:
+        """Keep a container from starting without its policies; return why that is impossible, or an empty string."""
+        if join.container and (why := await self._await_policies(ENDPOINT + join.endpoint)):
+            return why
+        try:
+            await self._hold.begin(ENDPOINT + join.endpoint, join.sandbox)
+        except OSError as error:
+            return (
+                f"its ports on Docker's bridges cannot be closed until they apply: {error.strerror}; install nftables "
+                "and a kernel with CONFIG_NF_TABLES_BRIDGE"
+            )
+        return ""
 
     async def _await_policies(self, holder: str) -> str:
         """Wait until the kernel enforces the policies of an endpoint; return why it does not, or an empty string."""

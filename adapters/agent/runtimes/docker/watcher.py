@@ -17,7 +17,7 @@ from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.networks import Join, Network, network_of
 from adapters.shared.docker.stored_containers import stored_container, stored_containers
-from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK
+from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK, ENDPOINT
 from core.events import (
     ContainerInspected,
     ContainerMissing,
@@ -56,6 +56,8 @@ class ContainerWatcher(EventWatcher):
         self.describer = describer
         self._report = report
         self.gateway_rules = gateway_rules
+        self.on_connected: Callable[[str], None] = lambda _holder: None
+        """Gets each endpoint of a running container that has been inspected. Docker has then finished connecting it."""
         self._networks: dict[str, Network] = {}
         self._joined: dict[str, Network] = {}
         """The networks that the plugin has reported, by name and by ID."""
@@ -169,6 +171,8 @@ class ContainerWatcher(EventWatcher):
             self._ignored_addresses[container] = problem
         self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
         self.gateway_rules.inspected(inspected, networks)
+        for settings in inspected.networks.values() if is_running(inspected) else ():
+            self.on_connected(ENDPOINT + settings.endpoint_id)
 
     def _known_networks(self, container: DockerContainer) -> Networks:
         """Return a container's networks without a request to Docker."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -27,8 +28,8 @@ def test_routing_rule_is_removed_with_an_egress_table_that_was_never_used(monkey
     monkeypatch.setattr(egress_policy, "remove", lambda: True)
     monkeypatch.setattr(egress_policy, "remove_routing_rule", rules.clear)
     firewall = EgressFirewall((), (), ())
-    maps: Any = Maps()  # a fake
-    network_policy.ensure(firewall, "weave", maps)
+    programs: Any = SimpleNamespace(policy=Maps())  # a fake
+    network_policy.ensure(firewall, "weave", programs)
     assert rules
-    assert network_policy.remove(firewall, maps)
+    assert network_policy.remove(firewall, programs)
     assert not rules

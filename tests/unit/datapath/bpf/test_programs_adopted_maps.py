@@ -57,7 +57,7 @@ def test_search_for_policy_maps_skips_containers_without_programs(monkeypatch: p
     maps = {1: {}, 2: {policy_maps.NAMES[0]: 7}}
     monkeypatch.setattr(interfaces, "interfaces", lambda: links)
     monkeypatch.setattr(tc_filters, "attached_maps", lambda index: dict(maps[index]))
-    assert programs._maps_of_containers(policy_maps.NAMES) == maps[2]
+    assert programs._maps_of_pairs(policy_maps.NAMES, lambda _: True) == maps[2]
 
 
 def test_policy_maps_are_taken_from_containers_if_the_overlay_port_has_no_programs(
@@ -65,7 +65,7 @@ def test_policy_maps_are_taken_from_containers_if_the_overlay_port_has_no_progra
 ) -> None:
     inherited = {"doors": open_fd()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: {})
-    monkeypatch.setattr(programs, "_maps_of_containers", lambda names: inherited if "doors" in names else {})
+    monkeypatch.setattr(programs, "_maps_of_pairs", lambda names, _: inherited if "doors" in names else {})
     monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
     monkeypatch.setattr(syscall, "map_create", refuse)
     with pytest.raises(OSError, match="no memory"):

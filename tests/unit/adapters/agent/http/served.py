@@ -36,6 +36,7 @@ class FakeBackend:
     program_fds = None
 
     def __init__(self) -> None:
+        self.before_stop: list[object] = []
         self.events = list[Event]()
         self.parts = list[AgentPart]()
 

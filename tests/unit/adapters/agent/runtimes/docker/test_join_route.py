@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 from pathlib import Path
 from types import SimpleNamespace
@@ -11,6 +12,7 @@ import pytest
 from adapters.agent.runtimes.docker import containers
 from adapters.agent.runtimes.docker.containers import DockerContainers, NamespaceSetup
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
+from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
@@ -19,7 +21,9 @@ from core.events import Event, PolicySet
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
+from tests.unit.adapters.agent.runtimes.docker.fake_port_hold import FakePortHold
 from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.policy.policy_host import annotated
 
 ID = "c" * 64
 POLICY = {
@@ -62,9 +66,9 @@ def test_relay_is_installed_before_the_response(
 
     async def test() -> None:
         dns = SimpleNamespace(install=install) if has_dns else None
-        part = DockerContainers(
-            host_settings(tmp_path), DockerHost().replica, report=print, log=print, setup=NamespaceSetup(dns, print)
-        )
+        replica = DockerHost().replica
+        setup = NamespaceSetup(dns, print, StartHold(replica, FakePortHold()))
+        part = DockerContainers(host_settings(tmp_path), replica, report=print, log=print, setup=setup)
         await part.start()
         join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
@@ -96,7 +100,7 @@ def test_container_does_not_start_without_its_policies(
             host.settle()
 
     async def test() -> None:
-        setup = NamespaceSetup(None, print)
+        setup = NamespaceSetup(None, print, StartHold(host.replica, FakePortHold()))
         part = DockerContainers(host_settings(tmp_path), host.replica, report=report, log=print, setup=setup)
         await part.start()
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
@@ -118,4 +122,21 @@ def test_network_is_recognised_by_its_driver(driver: str, is_ours: bool) -> None
         await watcher.settle()
         assert {item.network: item.is_ours for item in reports[-1].container.endpoints}["back"] == is_ours
 
+    run(test)
+
+
+def test_container_does_not_start_if_its_ports_cannot_be_held(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host, ports, join = DockerHost(), FakePortHold(), Join("e" * 64, "n1", "weave", True, "/run/sandbox", str(tmp_path))
+    host.command(PolicySet((annotated(json.dumps(POLICY)),), "root"))
+    host.plug(f"endpoint-{join.endpoint}", "10.32.0.7/24")
+    ports.error = OSError(errno.EOPNOTSUPP, "not supported")
+
+    async def test() -> None:
+        setup = NamespaceSetup(None, print, StartHold(host.replica, ports))
+        part = DockerContainers(host_settings(tmp_path), host.replica, report=print, log=print, setup=setup)
+        await part.start()
+        response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
+        assert (response[0], "CONFIG_NF_TABLES_BRIDGE" in response[1]) == (409, True)
+
+    monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
     run(test)

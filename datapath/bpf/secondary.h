@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
+// Network policy on a container's secondary interfaces: its veth pairs to Docker's bridges.
+//
+// The programs on the host side of such a pair apply the policies of the container's interface on the overlay, its
+// primary one. The pair identifies the container, so its address on that bridge is never needed. Both directions pass
+// this point untranslated, so nothing is deferred to the host's stack, and the host is an address like any other.
+//
+// These frames pass without a verdict of the rules:
+//
+//   all, if the map has no entry or the primary interface has no policies
+//   ARP, neighbour discovery, and queries to the host's DNS servers
+//
+// `secondary_interfaces.py` writes the map and attaches the programs.
+//
+// Included by weave.bpf.c after policy.h, whose types it uses.
+
+#define RESOLVERS_MAX 6
+#define DNS_PORT 53
+// A connection's key has the container's tag at this bit of `scoped_protocol`. Otherwise the verdict at the sender would
+// also count at the receiver, and on the overlay.
+#define TAG_SHIFT 16
+
+// `primary` is an ifindex. Unused addresses are 0.
+struct secondary {
+	__u32 primary; __u16 covers_ingress; __u16 covers_egress;
+	struct address bridge_ipv4; struct address bridge_ipv6; struct address resolvers[RESOLVERS_MAX];
+};
+
+// By host-side ifindex. A covered primary interface has an entry too, which only the agent reads.
+MAP(secondaries, BPF_MAP_TYPE_HASH, __u32, struct secondary, DOORS_MAX, BPF_F_NO_PREALLOC);
+
+static __always_inline int is_same_address(const struct address *one, const struct address *other)
+{
+	return (one->high | one->low) && !((one->high ^ other->high) | (one->low ^ other->low));
+}
+
+// Return whether the remote end of a packet is one of the host's DNS servers. Docker's embedded server forwards queries
+// to them from inside the container, and DNS is exempt from network policy.
+static __always_inline int is_resolver(const struct secondary *secondary, const struct packet *packet, __u32 remote)
+{
+	const struct address *address = remote == END_A ? &packet->key.a : &packet->key.b;
+	if ((packet->key.protocol != IPPROTO_UDP && packet->key.protocol != IPPROTO_TCP)
+	    || port_of(&packet->key, remote) != bpf_htons(DNS_PORT))
+		return 0;
+#pragma unroll
+	for (int i = 0; i < RESOLVERS_MAX; i++)
+		if (is_same_address(&secondary->resolvers[i], address))
+			return 1;
+	return 0;
+}
+
+// Nothing checks source addresses on Docker's bridges, so no client there may count as a container of the overlay.
+static __always_inline int claims_overlay_address(const struct packet *packet, const struct talk *talk)
+{
+	return bpf_map_lookup_elem(&classes, &talk->from) && (packet->is_opening || !find_flow(&packet->key));
+}
+
+// Return whether the policies allow an IP packet. If not, `refusal` says why.
+static __always_inline int allows_on_secondary(struct __sk_buff *skb, const struct secondary *secondary, const struct door *primary,
+					       const struct talk *talk, int is_sending, struct refusal *refusal)
+{
+	struct home *host = my_home();
+	struct packet packet;
+	struct mac to = {};
+	parse_packet(skb, &packet);
+	if (!host || packet.part == UNREAD || load(skb, 0, to.octets, ETH_ALEN) < 0)
+		return refuse(talk, UNREADABLE, refusal);
+	packet.key.scoped_protocol |= primary->side.tag << TAG_SHIFT;
+
+	struct parties of = { .from = talk->from };
+	struct side *own = is_sending ? &of.sender : &of.receiver;
+	const struct address *remote = is_sending ? &talk->to : &talk->from;
+	if (secondary->covers_ingress)
+		own->into = primary->side.into;
+	if (secondary->covers_egress && !is_resolver(secondary, &packet, is_sending ? other_end(packet.sender) : packet.sender))
+		own->out_of = primary->side.out_of;
+	of.out_of = of.sender.out_of;
+	of.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);
+	forget_contents(skb, &of, sizeof(of));
+
+	if (of.receiver.into && claims_overlay_address(&packet, talk))
+		return refuse(talk, OVERLAY_ADDRESS, refusal);
+	return is_group(&to) ? allows_untracked(skb, &packet, talk, &of, refusal)
+			     : allows_in_connection(host, &packet, talk, &of, refusal);
+}
+
+// Return whether a frame may pass a secondary interface, and log it if not.
+static __always_inline int may_use_secondary(struct __sk_buff *skb, int is_sending)
+{
+	__u32 ifindex = skb->ifindex;
+	struct secondary *secondary = bpf_map_lookup_elem(&secondaries, &ifindex);
+	struct door *primary = secondary ? door_at(secondary->primary) : 0;
+	if (!primary)
+		return 1;
+	struct talk talk = {};
+	if (read_talk(skb, &talk) < 0 || evades_policy(my_home(), secondary->primary, &talk))
+		return 0;
+	if (talk.kind != PACKET)
+		return 1;
+	forget_talk(skb, &talk);
+
+	struct refusal refusal;
+	if (allows_on_secondary(skb, secondary, primary, &talk, is_sending, &refusal))
+		return 1;
+	// The log names containers by their addresses on the overlay.
+	if (refusal.why == BY_EGRESS || (refusal.why != BY_INGRESS && is_sending))
+		refusal.caller = primary->ip4;
+	else
+		refusal.called = primary->ip4;
+	if (!is_autoconfiguration(&talk))
+		note_refusal(&refusal);
+	return 0;
+}
+
+SEC("tc/from_secondary") int from_secondary(struct __sk_buff *skb)
+{
+	return may_use_secondary(skb, 1) ? TC_ACT_UNSPEC : drop(DROP_POLICY);
+}
+
+SEC("tc/to_secondary") int to_secondary(struct __sk_buff *skb)
+{
+	return may_use_secondary(skb, 0) ? TC_ACT_UNSPEC : drop(DROP_POLICY);
+}

@@ -1,0 +1,184 @@
+"""Tests the programs on a container's veth pairs to Docker's bridges, and how the driver maintains them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import pytest
+
+from core.kernel.objects import ContainerVeth, Done, Op, Verb
+from core.kernel.policy_objects import (
+    NO_SET,
+    UNCOVERED,
+    AddressClass,
+    BlockClass,
+    ClassId,
+    Coverage,
+    PolicyChange,
+    PolicyPort,
+    PolicyRule,
+    SetId,
+)
+from core.kernel.scope import Part
+from datapath.monitor import Monitor
+from sim.world.kernel import FakeKernel
+from tests.kernel.bridged_container import (
+    DENY_ALL,
+    GATEWAY,
+    ONLY_PORT,
+    OTHER_PORT,
+    PORT,
+    BridgedHost,
+    Container,
+    assert_sends,
+    bound,
+    receives,
+)
+from tests.kernel.datapath_world import MEMBERSHIP, MTU, devices, endpoint, ip
+from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
+
+pytestmark = NEEDS_PRIVILEGES
+RESOLVER, OTHER_SERVER = "192.0.2.53", "192.0.2.54"
+
+
+@pytest.fixture(scope="module")
+def host() -> Iterator[BridgedHost]:
+    created = BridgedHost()
+    created.run(lambda: created.driver._programs).secondaries._resolvers = lambda: (RESOLVER,)
+    yield created
+    created.remove()
+
+
+def has_programs(container: Container) -> bool:
+    return "from_secondary" in container.host.sh("tc", "filter", "show", "dev", container.secondary, "ingress").stdout
+
+
+@pytest.mark.parametrize(("ingress", "egress"), [(True, True), (True, False), (False, True), (False, False)])
+def test_only_the_covered_directions_are_restricted(host: BridgedHost, ingress: bool, egress: bool) -> None:
+    container, neighbour = host.container(), host.container()
+    container.enforce(DENY_ALL, DENY_ALL, ingress=ingress, egress=egress)
+    assert_sends(neighbour, container, container.address, arrives=not ingress)
+    assert_sends(container, neighbour, neighbour.address, arrives=not egress)
+    assert_sends(container, host, GATEWAY, arrives=not egress)
+    assert (has_programs(container), has_programs(neighbour)) == (ingress or egress, False)
+
+
+def test_verdict_of_the_sender_does_not_count_at_the_receiver(host: BridgedHost) -> None:
+    client, server = host.container(), host.container()
+    client.enforce(DENY_ALL, ONLY_PORT)
+    server.enforce(DENY_ALL, DENY_ALL)
+    assert_sends(client, server, server.address, arrives=False)
+
+
+def test_replies_pass_until_the_connection_is_denied(host: BridgedHost) -> None:
+    client, server = host.container(), host.container()
+    client.enforce(DENY_ALL, DENY_ALL, egress=False)
+    with bound(client, client.address) as own, bound(server, server.address, OTHER_PORT) as other:
+        own.sendto(b"x", other.getsockname())
+        assert receives(other, is_expected=True)
+        other.sendto(b"x", own.getsockname())
+        assert receives(own, is_expected=True)
+        client.enforce(DENY_ALL, DENY_ALL)
+        other.sendto(b"x", own.getsockname())
+        assert not receives(own, is_expected=False)
+
+
+@pytest.mark.parametrize(
+    ("block", "from_host", "from_neighbour"), [("172.16.0.0/12", False, True), ("127.0.0.1/32", True, False)]
+)
+def test_bridges_own_address_counts_as_localhost(
+    host: BridgedHost, block: str, from_host: bool, from_neighbour: bool
+) -> None:
+    container, neighbour, number = host.container(), host.container(), 20 + from_host
+    rule = PolicyRule(SetId(number), ClassId(number), 0, 0, 0, is_allowed=True)
+    host.create(PolicyChange((rule, BlockClass(block, ClassId(number))), ()))
+    container.enforce(SetId(number), NO_SET, egress=False)
+    assert_sends(host, container, container.address, arrives=from_host)
+    assert_sends(neighbour, container, container.address, arrives=from_neighbour)
+
+
+def test_client_with_an_address_of_the_overlay_is_dropped_but_its_replies_are_not(host: BridgedHost) -> None:
+    container, neighbour = host.container(), host.container()
+    host.create(PolicyChange((AddressClass(neighbour.address, ClassId(5)),), ()))
+    container.enforce(ONLY_PORT, NO_SET, egress=False)
+    assert_sends(neighbour, container, container.address, arrives=False)
+    with bound(container, container.address) as own, bound(neighbour, neighbour.address, PORT) as other:
+        own.sendto(b"x", other.getsockname())
+        assert receives(other, is_expected=True)
+        other.sendto(b"x", own.getsockname())
+        assert receives(own, is_expected=True)
+
+
+def test_only_dns_queries_to_the_hosts_servers_are_exempt(host: BridgedHost) -> None:
+    container = host.container()
+    ip(host, f"addr add {RESOLVER} dev lo", f"addr add {OTHER_SERVER} dev lo")
+    ip(container, f"route add default via {GATEWAY}")
+    container.enforce(DENY_ALL, DENY_ALL)
+    assert_sends(container, host, RESOLVER, port=53, arrives=True)
+    assert_sends(container, host, RESOLVER, port=54, arrives=False)
+    assert_sends(container, host, OTHER_SERVER, port=53, arrives=False)
+    with bound(host, RESOLVER, 53) as server, bound(container, container.address, 999) as own:
+        server.sendto(b"x", own.getsockname())
+        assert not receives(own, is_expected=False)
+
+
+def test_new_pair_is_reported_and_covered_as_in_the_fake_kernel(host: BridgedHost) -> None:
+    container, uncovered = host.container(is_bridged=False), host.container(is_bridged=False)
+    container.enforce(DENY_ALL, DENY_ALL, ingress=False)
+    fake, key = FakeKernel(), (container.name, "ethwe")
+    pair = ContainerVeth(*key, container.port.host_ifname, container.path, "02:00:00:00:00:09", MTU)
+    for item in (*devices(1), pair, container.port):
+        assert fake.execute(Op(Verb.CREATE, item)) == Done()
+    monitor = host.run(lambda: Monitor(is_covered=host.driver.is_covered))
+    reported: list[str] = []
+
+    uncovered.connect_to_bridge()
+    container.connect_to_bridge()
+    assert fake.add_secondary(key) == pair
+    eventually(lambda: reported.extend(host.run(monitor.read).interfaces) or reported)
+    monitor.close()
+    assert reported == [container.port.host_ifname]
+    outdated = replace(container.port, is_intact=False)
+    assert outdated in fake.observe()
+    assert outdated in host.run(lambda: host.driver.observe_scope(Part(tuple(reported))))
+
+    for verb, coverage in ((Verb.CHANGE, Coverage(ingress=False, egress=True)), (Verb.REMOVE, UNCOVERED)):
+        assert host.execute(verb, container.port) == fake.execute(Op(verb, container.port)) == Done()
+        assert (container.port in host.observe()) == (container.port in fake.observe()) == coverage.egress
+        assert (fake.secondaries[key], has_programs(container)) == (coverage, coverage.egress)
+
+
+def test_deleted_filter_is_noticed(host: BridgedHost) -> None:
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL)
+    assert host.sh("tc", "filter", "delete", "dev", container.secondary, "egress").returncode == 0
+    assert not container.observed().is_intact
+
+
+def test_another_interface_of_the_container_takes_over(host: BridgedHost) -> None:
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL)
+    second = ContainerVeth(
+        container.name, "ethwe1", "vethwepl00000ff", container.path, "02:00:00:00:03:01", MTU, membership=MEMBERSHIP
+    )
+    port = PolicyPort(container.name, "ethwe1", second.host_ifname, DENY_ALL, DENY_ALL, (), False, True, True)
+    host.create(second, port)
+    assert host.execute(Verb.REMOVE, endpoint(container, int(container.secondary[4:]), "10.32.0.1/12")[0]) == Done()
+    assert_sends(container, host, GATEWAY, arrives=False)
+    assert port in host.observe()
+
+    ip(host, f"link delete {second.host_ifname}")
+    host.observe()
+    assert not has_programs(container)
+
+
+def test_next_agent_inherits_the_coverage_and_reset_removes_it(host: BridgedHost) -> None:
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL)
+    host.restart()
+    assert container.observed() == container.port
+    assert_sends(container, host, GATEWAY, arrives=False)
+    host.run(host.driver.remove_all)
+    assert not has_programs(container)
