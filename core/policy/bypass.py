@@ -1,60 +1,81 @@
-"""Finds the traffic of Docker containers that bypasses network policies.
-
-Policies are enforced on a container's interface on the overlay. Docker gives most containers a second interface on one
-of its own bridges, which has their default route and their published ports.
-"""
+"""Finds the traffic of Docker containers that bypasses network policies; see `core.policy.coverage`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from core.containers.index import all_containers
-from core.defaults import DNS_SERVER_SUBNET, ENDPOINT
+from core.defaults import DNS_SERVER_IPV6, DNS_SERVER_SUBNET, ENDPOINT
 from core.facts.index import FactIndex
 from core.facts.types import ContainerRecord
 from core.policy.compiler import Tables
-from core.types import Address, Cidr, PeerName, cidr_of, is_v4
+from core.policy.coverage import ALL, INTERFACES, cannot_cover
+from core.policy.equivalence_classes import Workload
+from core.types import Address, Cidr, PeerName, cidr_of
 
-OVERLAY_ROUTES = (DNS_SERVER_SUBNET, "224.0.0.0/4")
+OVERLAY_ROUTES = (DNS_SERVER_SUBNET, "224.0.0.0/4", f"{DNS_SERVER_IPV6}/128", "ff00::/8")
 """The routes through the overlay besides those to a container's subnets."""
 
 
-def remedy(containers: Iterable[ContainerRecord]) -> str:
-    """Return how to remove the second interface. The proxy is named only if a container is not on a Docker network."""
+def remedy(containers: Iterable[ContainerRecord], *, is_annotated: bool) -> str:
+    """Return how to close the second interface. The proxy is named only if a container is not on a Docker network."""
     text = (
         "to run a container without that interface, put it only on networks of the driver weavenet that have "
         "'internal: true' (--internal)"
     )
-    uses_proxy = any(not holder.startswith(ENDPOINT) for record in containers for holder in record.holders)
-    return f"{text}, or use 'docker run --net=none' through the proxy" if uses_proxy else text
+    if any(not holder.startswith(ENDPOINT) for record in containers for holder in record.holders):
+        text += ", or use 'docker run --net=none' through the proxy"
+    annotate = f"to cover Docker's bridges, give the policy 'annotations: {{{INTERFACES}: {ALL}}}' in its metadata"
+    return text if is_annotated else f"{annotate}; {text}"
 
 
-def selected_with_bypass(facts: FactIndex, tables: Tables) -> Iterator[tuple[PeerName, ContainerRecord]]:
-    """Yield the containers of all hosts that a policy selects and that have another interface. O(containers)."""
+def selected_with_bypass(
+    facts: FactIndex, tables: Tables
+) -> Iterator[tuple[PeerName, ContainerRecord, dict[str, str]]]:
+    """Yield the containers of all hosts that have `open_networks` in any direction, with these. O(containers)."""
     for peer, _, record in all_containers(facts) if tables.policies else ():
-        workloads = filter(None, (tables.classes.workloads.get((peer, holder)) for holder in record.holders))
-        if record.other_networks and any(
-            tables.selecting(workload, is_into=is_into) for workload in workloads for is_into in (True, False)
-        ):
-            yield peer, record
+        ingress, egress = (open_networks(facts, tables, peer, record, is_into=is_into) for is_into in (True, False))
+        if networks := {name: ingress.get(name) or egress.get(name, "") for name in (*ingress, *egress)}:
+            yield peer, record, networks
+
+
+def open_networks(
+    facts: FactIndex, tables: Tables, peer: PeerName, record: ContainerRecord, *, is_into: bool
+) -> dict[str, str]:
+    """Return the networks on which a container escapes the policies that select it in one direction.
+
+    Each has the reason why the annotation cannot cover it, which is empty if no policy has the annotation.
+    """
+    workload = workload_in(tables, peer, record) if record.other_networks else None
+    if workload is None or not tables.selecting(workload, is_into=is_into):
+        return {}
+    names = [text.partition(" ")[0] for text in record.other_networks]
+    if not tables.covers(workload, is_into=is_into):
+        return dict.fromkeys(names, "")
+    return {name: why for name in names if (why := cannot_cover(facts, peer, record, name))}
+
+
+def workload_in(tables: Tables, peer: PeerName, record: ContainerRecord) -> Workload | None:
+    """Return a container as policies see it. All its attachments have the same labels."""
+    return next(filter(None, (tables.classes.workloads.get((peer, holder)) for holder in record.holders)), None)
 
 
 def network_towards(source: ContainerRecord, address: Address) -> str:
     """Return the Docker network through which a container sends to an address; empty if it uses the overlay.
 
-    The longest prefix wins, as in the container's routing table. Only IPv4 routes of Docker's networks are known.
+    The longest prefix wins, as in the container's routing table. Only IPv4 subnets of Docker's networks are known.
     """
     routes = [(cidr, "") for cidr in map(cidr_of, (*source.addresses, *OVERLAY_ROUTES))]
-    routes += [(cidr, network) for network, cidr in _other_addresses(source)]
+    routes += [(cidr, network) for network, cidr in other_addresses(source)]
     matches = [(cidr.prefix, network) for cidr, network in routes if address in cidr.subnet]
     if matches:
         return max(matches, key=lambda match: match[0])[1]
-    return source.default_route if is_v4(address) else ""
+    return source.default_route
 
 
-def networks_text(record: ContainerRecord) -> str:
-    """Name the other interfaces of a container."""
-    return " and ".join(network_text(text.partition(" ")[0]) for text in record.other_networks)
+def networks_text(networks: Mapping[str, str]) -> str:
+    """Name the result of `open_networks`."""
+    return " and ".join(network_text(name) + (f": {why}" if why else "") for name, why in networks.items())
 
 
 def network_text(network: str) -> str:
@@ -64,7 +85,8 @@ def network_text(network: str) -> str:
     return f"Docker's bridge {network}" if network == "docker_gwbridge" else f"Docker's own network {network}"
 
 
-def _other_addresses(record: ContainerRecord) -> Iterator[tuple[str, Cidr]]:
+def other_addresses(record: ContainerRecord) -> Iterator[tuple[str, Cidr]]:
+    """Yield a container's known addresses on Docker's own networks, each after the name of its network."""
     for network, _, text in (item.partition(" ") for item in record.other_networks):
         try:
             yield network, cidr_of(text)

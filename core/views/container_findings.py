@@ -19,6 +19,7 @@ from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from core.policy.bypass import networks_text, remedy, selected_with_bypass
 from core.policy.compiler import Tables
+from core.policy.proxied_clients import open_to_proxy
 from core.types import PeerName
 
 NAMES_MAX = 10
@@ -79,16 +80,29 @@ def differing_copies(facts: FactIndex, copies: Sequence[HostContainer]) -> Itera
 
 
 def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProblem]:
-    """Yield one finding for all containers that a policy selects, but that have another interface. O(containers)."""
+    """Yield the findings for the paths into and out of containers that escape their policies. O(containers)."""
     selected = list(selected_with_bypass(facts, tables))
-    containers = [f"{record.name} on {nickname(facts, peer)} ({networks_text(record)})" for peer, record in selected]
+    containers = [
+        f"{record.name} on {nickname(facts, peer)} ({networks_text(names)})" for peer, record, names in selected
+    ]
     if containers:
         result = (
             "policies do not cover a container's second interface, which carries its traffic to the outside, its "
             f"published ports and traffic from its neighbours there. These selected containers have one: "
             f"{listed(containers)}"
         )
-        yield warning(Problem.POLICY_BYPASS, "policy", result, remedy(record for _, record in selected))
+        is_annotated = all(all(networks.values()) for _, _, networks in selected)
+        advice = remedy((record for _, record, _ in selected), is_annotated=is_annotated)
+        yield warning(Problem.POLICY_BYPASS, "policy", result, advice)
+    if ports := [
+        f"{record.name} on {nickname(facts, peer)} ({port})" for peer, record, port in open_to_proxy(facts, tables)
+    ]:
+        result = (
+            "a policy allows 127.0.0.1, as which Docker's userland proxy also admits all IPv6 clients and the host's "
+            f"other containers, but these ports are published on other addresses: {listed(ports)}"
+        )
+        advice = "publish them on localhost only, as in '-p 127.0.0.1:8080:80', or remove that address from the policy"
+        yield warning(Problem.POLICY_ADMITS_PROXY, "policy", result, advice)
 
 
 def unpublished(names: tuple[str, ...]) -> Iterator[ReportedProblem]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import partial
 
 from aiohttp import web
 
@@ -13,6 +12,8 @@ from adapters.agent.http.policy_text import policies_json, policies_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
 from adapters.agent.status_reader import Lane, StatusReader
+from adapters.shared.dns.resolv_conf import servers_of_docker
+from core.effects import Ok, Refusal
 from core.events import PolicyRemove, PolicySet
 from core.policy.drops import drops_text
 from core.policy.registry import POLICIES_MAX
@@ -54,7 +55,10 @@ class PolicyRoutes(AgentPart):
 
     async def _explain(self, request: web.Request) -> web.Response:
         source, target, port = (request.query.get(name, "") for name in ("from", "to", "port"))
-        explain = partial(explain_connection, source=source, target=target, port=port)
+
+        def explain(snapshot: Snapshot) -> Ok | Refusal:
+            return explain_connection(snapshot, source, target, port, resolvers=servers_of_docker())
+
         return answer(await self._status.view(request, explain, Lane.BULK))
 
     async def _show_drops(self, request: web.Request) -> web.Response:

@@ -29,6 +29,8 @@ def policies_text(status: Status) -> str:
         lines.append("  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip())
         if policy is not None and policy.problem:
             lines.append(f"  ! stricter than written: {policy.problem}")
+        if policy is not None and policy.uncovered:
+            lines.append(f"  ! does not cover all interfaces of {', '.join(policy.uncovered)}")
     if policy_status.unlabelled:
         shown = with_short_ids(", ".join(policy_status.unlabelled[:UNLABELLED_SHOWN]))
         more = (
@@ -61,6 +63,8 @@ def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
             "Hosts": policy_status.hosts,
             "Enforcing": policy_status.enforcing,
             "Problem": policy.problem,
+            "AllInterfaces": policy.covers_all,
+            "Uncovered": list(policy.uncovered),
             "Author": policy.author,
             "AtMS": policy.at_ms,
             "Document": json.loads(policy.document),

@@ -1,7 +1,7 @@
 """Answers `weave why web db:5432` from what this host knows. It sends no packets.
 
 This module finds the source, and the containers that the target's name means to it. `core.views.why.obstacles` checks
-the path to each, and `core.policy.explain` the policies. The first word of the response is the verdict.
+the path to each, and `policy_checks` the policies. The first word of the response is the verdict.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from core.dns.served_names import ServedNames
 from core.effects import Ok, Refusal
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
-from core.policy.bypass import network_text, network_towards, remedy
-from core.policy.explain import AmbiguousTarget, parse_port, policy_verdict
+from core.policy.bypass import network_text, network_towards
+from core.policy.explain import AmbiguousTarget, parse_port
 from core.services.registry import IMPORT
 from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
 from core.views.container_findings import listed
@@ -26,6 +26,7 @@ from core.views.containers import container_state, host_states, routed_states
 from core.views.snapshot import Snapshot
 from core.views.why.known_containers import KnownContainer, known_containers
 from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
+from core.views.why.policy_checks import PolicyChecks
 
 RULE_TEXTS = {
     Rule.PRIVATE: "as a link, or on one of Docker's own networks",
@@ -38,10 +39,15 @@ RULE_TEXTS = {
 }
 
 
-def explain_connection(snapshot: Snapshot, source: str, target: str, port: str) -> Ok | Refusal:
-    """Return the explanation, or what is wrong with the arguments. O(all facts)."""
+def explain_connection(
+    snapshot: Snapshot, source: str, target: str, port: str, *, resolvers: Sequence[str] = ()
+) -> Ok | Refusal:
+    """Return the explanation, or what is wrong with the arguments. O(all facts).
+
+    `resolvers` are the addresses of the DNS servers that this host's Docker containers use.
+    """
     try:
-        lines = ConnectionExplainer(snapshot).lines(source, target, port)
+        lines = ConnectionExplainer(snapshot, resolvers).lines(source, target, port)
     except AmbiguousTarget as error:
         return Refusal(_printable(str(error)))
     return Ok("\n  ".join(map(_printable, lines)) + "\n")
@@ -50,8 +56,9 @@ def explain_connection(snapshot: Snapshot, source: str, target: str, port: str) 
 class ConnectionExplainer:
     """The containers and hosts of a snapshot, for any number of queries. O(all facts) to create."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: Snapshot, resolvers: Sequence[str] = ()) -> None:
         self.snapshot = snapshot
+        self.resolvers = tuple(map(address_of, resolvers))
         self.hosts = routed_states(snapshot.status, host_states(snapshot.status, snapshot.facts))
         self.labels = PeerLabels(snapshot.context)
         self.containers = known_containers(snapshot.context)
@@ -70,7 +77,7 @@ class _Connection:
     def __init__(self, network: ConnectionExplainer, source: str, target: str, port: str) -> None:
         self._source_name, self._target_name, self._port = source, target, parse_port(port)
         self._snapshot, self._context = network.snapshot, network.snapshot.context
-        self._hosts, self._labels = network.hosts, network.labels
+        self._hosts, self._labels, self._resolvers = network.hosts, network.labels, network.resolvers
         self._containers, self._owners = network.containers, network.owners
         self._sources = self._find_sources(source)
         self._source = self._sources[0]
@@ -183,17 +190,14 @@ class _Connection:
 
     def _verdict(self, path: Path) -> tuple[bool, list[str]]:
         """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
-        source, target, policy = path.source, path.target, self._snapshot.policy
+        if self._snapshot.policy.tables.policies:
+            return PolicyChecks(self._snapshot, self._containers, path, self._port).explain(self._resolvers)
+        source = path.source
         network = path.bridge or (source.record and network_towards(source.record, path.addresses()[1]))
-        route = []
-        if network:
-            route.append(f"{source.name} sends it through {network_text(network)}, where policies do not apply")
-        if not policy.tables.policies:
-            return True, ["allowed: there is no network policy", *route]
-        if route:
-            advice = [remedy([source.record])] if source.record else []
-            return True, [f"allowed: {source.name} to {target.name} on {self._port.text}", *route, *advice]
-        return policy_verdict(self._context, policy, (*path.addresses(), self._port), target.record)
+        route = (
+            [f"{source.name} sends it through {network_text(network)}, where policies do not apply"] if network else []
+        )
+        return True, ["allowed: there is no network policy", *route]
 
     def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
         """Yield what can still be wrong with an allowed connection."""
@@ -213,7 +217,8 @@ class _Connection:
         elif note := next(filter(None, map(readiness_note, paths)), ""):
             yield f"the network is fine, but {note}"
         elif targets:
-            is_ipv6 = paths[0].target.interfaces and not is_v4(paths[0].addresses()[1])
+            has_ipv4 = all(any(is_v4(cidr.address) for cidr in end.interfaces) for end in (source, targets[0]))
+            is_ipv6 = any(not is_v4(it.address) for it in targets[0].interfaces) and not has_ipv4
             listen = f"{'[::]' if is_ipv6 else '0.0.0.0'}:{self._port.number}"
             yield f"the network is fine; if connections fail, check that {name} listens on {listen}, not on localhost"
 

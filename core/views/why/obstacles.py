@@ -16,7 +16,7 @@ from core.ipam.peer_names import PeerLabels
 from core.kernel.plan import EXPOSED
 from core.policy.bypass import network_text
 from core.policy.explain import AmbiguousTarget
-from core.types import Address, PeerName, is_v4
+from core.types import Address, PeerName, address_text, is_v4
 from core.views.containers import COMPLETED, NOT_ADMITTED, RESTARTING, REVOKED, UNREACHABLE, container_state
 from core.views.why.known_containers import KnownContainer
 
@@ -54,6 +54,11 @@ class Path:
     def bridge(self) -> str:
         """The local network that the connection uses instead of the overlay; empty for none."""
         return "" if self.target.interfaces else self.source.shared_bridge(self.target)
+
+    @property
+    def is_by_address(self) -> bool:
+        """Whether the user has given one of the target's addresses instead of a name."""
+        return any(address_text(cidr.address) == self.name.strip("[]").lower() for cidr in self.target.interfaces)
 
     @property
     def is_unresolved(self) -> bool:

@@ -1,0 +1,98 @@
+"""Tests `weave why` on the paths through Docker's bridges, published ports and a container's own host."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.containers.description import Endpoint
+from core.events import PolicyExplain, PolicySet
+from core.facts.keys import underlay_key
+from core.facts.types import UnderlayRecord
+from core.types import Instant
+from core.views.why.connection import explain_connection
+from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.policy.policy_host import annotated, policy
+
+HOST, LAN, API, RESOLVER = "192.168.1.2", "192.168.1.9", "198.51.100.7", "192.168.1.1"
+RULES = {
+    "podSelector": {},
+    "ingress": [{"from": [{"ipBlock": {"cidr": "192.168.1.8/29"}}, {"ipBlock": {"cidr": "172.16.0.0/12"}}]}],
+    "egress": [
+        {"to": [{"ipBlock": {"cidr": cidr}} for cidr in (f"{API}/32", "172.17.0.3/32")]},
+        {"ports": [{"port": 5432}]},
+    ],
+}
+
+
+def host_with(document: str) -> DockerHost:
+    """`web` and `db` are also on docker0, where `db` publishes a port, and `pod` is only on the overlay."""
+    host = DockerHost(dns_server_addresses=("169.254.53.53",))
+    bindings = {"web": (), "db": ("0.0.0.0 5432 80/tcp", ":: 5432 80/tcp", "127.0.0.1 9000 90/tcp")}
+    for last, (name, published) in enumerate(bindings.items(), 2):
+        bridge = Endpoint("bridge", f"e{last}", f"172.17.0.{last}/16", has_gateway=True, is_bridge=True)
+        host.describe(name, endpoints=(bridge,), published=published)
+    for name in (*bindings, "pod"):
+        host.attach(name)
+    host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{HOST}/24",), 0, 1376))
+    host.command(PolicySet((document,), "anna"))
+    return host
+
+
+@pytest.fixture(scope="module")
+def covered() -> DockerHost:
+    return host_with(annotated(policy("all", RULES)))
+
+
+@pytest.fixture(scope="module")
+def uncovered() -> DockerHost:
+    return host_with(policy("all", RULES))
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "port", "with_annotation", "without", "detail"),
+    [
+        ("web", API, "443", "allowed", "allowed", "through Docker's bridge docker0"),
+        ("web", LAN, "443", "denied", "allowed", "egress of default/web"),
+        ("web", HOST, "22", "denied", "allowed", "egress of default/web"),
+        ("web", "172.17.0.3", "80", "allowed", "allowed", "ingress of default/db"),
+        ("web", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
+        ("web", "127.0.0.1", "80", "allowed", "allowed", "to itself"),
+        ("web", "169.254.53.53", "53/udp", "allowed", "allowed", "DNS queries are exempt"),
+        ("web", "239.1.1.1", "5432", "allowed", "allowed", "each receiver"),
+        (LAN, "db", "80", "allowed", "allowed", "publishes port 80 of name-db as port 5432"),
+        (API, "db", "80", "denied", "allowed", "ingress of default/db"),
+        (API, HOST, "5432", "denied", "allowed", "ingress of default/db"),
+        (API, HOST, "5432/udp", "allowed", "allowed", "not restricted"),
+        (API, HOST, "9000", "allowed", "allowed", "not restricted"),
+        (API, "db", "90", "denied", "denied", "ingress of default/db"),
+        ("2001:db8::1", "db", "80", "denied", "allowed", "counts as 127.0.0.1"),
+        ("127.0.0.1", "db", "90", "denied", "allowed", "counts as 127.0.0.1"),
+        ("pod", HOST, "22", "allowed", "allowed", "always reaches its own host"),
+        ("pod", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
+        ("pod", LAN, "22", "denied", "denied", "egress of default/pod"),
+        (HOST, "pod", "22", "allowed", "allowed", "always reaches its own containers"),
+    ],
+)
+def test_verdict_follows_the_path(
+    covered: DockerHost,
+    uncovered: DockerHost,
+    source: str,
+    target: str,
+    port: str,
+    with_annotation: str,
+    without: str,
+    detail: str,
+) -> None:
+    text, other = (host.command(PolicyExplain(source, target, port)) for host in (covered, uncovered))
+    assert (text.partition(":")[0], other.partition(":")[0]) == (with_annotation, without), text + other
+    assert detail in text
+
+
+def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
+    def verdict(target: str, port: str) -> str:
+        return explain_connection(
+            covered.replica.snapshot(Instant(0, 0)), "web", target, port, resolvers=(RESOLVER,)
+        ).text.partition(":")[0]
+
+    asked = ((RESOLVER, "53/udp"), (RESOLVER, "53"), (RESOLVER, "53/sctp"), (RESOLVER, "54"), (LAN, "53/udp"))
+    assert [verdict(*item) for item in asked] == ["allowed", "allowed", "denied", "denied", "denied"]
