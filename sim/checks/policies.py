@@ -2,7 +2,7 @@
 
 An interface must have its policies as soon as it comes up, unless they have just changed. After faults end, the
 kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. I38
-covers the time in between.
+covers the time in between. On Docker's bridge, the same sets must apply exactly where a policy asks for that.
 
 `expected_policies` says which policies a host must know. The peers are those of the agent's compiler, because it may
 attribute a contested address to either holder. I28 and I38 take them from the world.
@@ -81,6 +81,7 @@ class PolicyChecks:
             if replica.policy.is_active and host.kernel.policy != replica.policy.tables.entries:
                 yield f"the policy tables of {host.name} are not as desired"
             yield from (f"I17: {leak} at {host.name}" for leak in _leaks(self._simulation, host, replica))
+            yield from (f"I17: {fault} at {host.name}" for fault in _wrong_coverage(self._simulation, host, replica))
             yield from _wrong_holders(host, replica, [other for other, _ in replicas])
 
 
@@ -113,6 +114,18 @@ def _leaks(simulation: Simulation, host: Host, replica: Replica) -> Iterator[str
                 passes = rules.is_allowed(installed, peer[0], protocol, port)
                 if passes and not enforced.allows(policies, peer, (protocol, port), is_into=is_into):
                     yield f"{container} allows traffic {direction} {address_text(peer[0])} on {protocol}/{port}"
+
+
+def _wrong_coverage(simulation: Simulation, host: Host, replica: Replica) -> Iterator[str]:
+    """Yield the interfaces on Docker's bridge that are open although a policy covers them, or the reverse."""
+    enforced = expected_policies(simulation, host, replica)
+    for (container, _), coverage in host.kernel.secondaries.items():
+        workload = expected_workload(simulation, host, replica, container)
+        for is_into, direction, is_covered in ((True, "ingress", coverage.ingress), (False, "egress", coverage.egress)):
+            is_asked = any(policy.covers_all for policy in enforced.selecting(workload, is_into=is_into))
+            if is_covered != (is_asked and not workload.cluster):
+                state = "apply" if is_covered else "are missing"
+                yield f"the {direction} policies of {container} {state} on Docker's bridge"
 
 
 def _peers_of(replica: Replica, endpoint: EndpointId) -> list[tuple[Address, Workload]]:

@@ -47,6 +47,8 @@ JOB = "migrate"
 SIGTERM = 15
 DURABLE_US = 100_000
 """Interval between checks whether the names of a new container are on disk."""
+GATEWAY_US = 30_000
+"""The time after `Join` until Docker has connected a container to its gateway bridge."""
 SWEEP_US = 10_000_000
 """Interval between sweeps. It is shorter than the plugin's grace period, so that runs converge sooner."""
 CONTAINERS_MAX = 4
@@ -237,7 +239,12 @@ class _Start:
             self.container.is_kept, self.container.address = True, self.user.addresses[0]
             simulation.docker.join(host, starting)
             simulation.docker.change_on_network(host, starting.id, replace(starting, labels=(("route", starting.id),)))
+            simulation.world.schedule(GATEWAY_US, self._connect_gateway)
             self._await_names()
+
+    def _connect_gateway(self) -> None:
+        if pair := self.host.kernel.add_secondary((self.user.endpoint, IFNAME)):
+            self.simulation.world.notify(self.host, pair)
 
     def _await_names(self) -> None:
         """Promise the container's names once they are on disk. Before that, a crash loses them until Docker is read."""

@@ -9,6 +9,7 @@ from typing import Any
 
 from core.effects import Answer, Ok
 from core.events import CommandReceived, PolicyRemove, PolicySet, SetWorkload
+from core.policy.coverage import ALL, INTERFACES
 from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
 from core.policy.registry import validated
 from core.policy.strict_reader import PolicyError
@@ -47,13 +48,12 @@ SPECS: tuple[dict[str, Any], ...] = (
 """The available policy specs. Actions refer to them by index."""
 
 
-def document_of(policy: int, spec: int) -> tuple[str, str]:
+def document_of(policy: int, spec: int, *, covers_all: bool = False) -> tuple[str, str]:
     """Return the name and the JSON document of a policy."""
     content, name = SPECS[spec % len(SPECS)], f"p{policy}"
     kind = CLUSTER_POLICY if "tier" in content else NETWORK_POLICY
-    return name, json.dumps(
-        {"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": {"name": name}, "spec": content}
-    )
+    metadata = {"name": name, "annotations": {INTERFACES: ALL}} if covers_all else {"name": name}
+    return name, json.dumps({"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": metadata, "spec": content})
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,11 +64,13 @@ class ApplyPolicy(HostAction):
     """The number in the policy's name."""
     spec: int
     """An index into `SPECS`."""
+    covers_all: bool = False
+    """It has the annotation `weavenet/interfaces: all`."""
     tone = ActionCategory.USE
     phrases = ("a policy is applied", "{} policies are applied")
 
     def apply(self, simulation: Simulation) -> bool:
-        _, text = document_of(self.policy, self.spec)
+        _, text = document_of(self.policy, self.spec, covers_all=self.covers_all)
         return simulation.operate(simulation.world.hosts[self.host], PolicySet((text,), "operator"))
 
 
@@ -163,8 +165,10 @@ class LabelContainer(HostAction):
 
 def applied(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Create or update a policy."""
-    entropy = context.entropy
-    yield ApplyPolicy(HostIndex(host.index), entropy.randint(1, POLICIES_MAX), entropy.randrange(len(SPECS)))
+    policy, spec = context.entropy.randint(1, POLICIES_MAX), context.entropy.randrange(len(SPECS))
+    # The annotation matters only to containers on Docker networks.
+    covers_all = bool(context.simulation.plugin_containers) and (policy + spec) % 2 == 0
+    yield ApplyPolicy(HostIndex(host.index), policy, spec, covers_all)
 
 
 def removed(context: GeneratorContext, host: Host) -> Iterator[Action]:

@@ -42,8 +42,8 @@ from core.kernel.objects import (
 )
 from core.kernel.pair_mtus import PairMtus, following
 from core.kernel.plan import attachment_of, changes_policy, creation_order, removed_together_with
+from core.kernel.policy_objects import UNCOVERED, Coverage, PolicyChange, PolicyEntry, PolicyPort, PolicyTables
 from core.kernel.policy_objects import Key as EntryKey
-from core.kernel.policy_objects import PolicyChange, PolicyEntry, PolicyPort, PolicyTables
 from core.kernel.reconciler import KnownObjects
 from core.kernel.scope import EVERYTHING, Part
 from core.kernel.subnets import FREE, IsolatedSubnet
@@ -83,6 +83,8 @@ class FakeKernel:
         """The container ends that belong to their runtimes."""
         self.mtus: dict[EndpointId, PairMtus] = {}
         """The MTUs of the pairs whose container end others may configure: Docker's, and those of runtimes."""
+        self.secondaries: dict[EndpointId, Coverage] = {}
+        """By the interface of each container on Docker's bridge, the directions in which policies apply there."""
         self._objects: dict[Key, KernelObject] = {}
         self._former: dict[PeerName, Tunnel] = {}
         self.answered: OrderedSet[str] = OrderedSet()
@@ -223,6 +225,19 @@ class FakeKernel:
                     # Its programs now use maps that the next agent cannot find.
                     self._degrade(replace(other, membership=FREE), self._without_program)
 
+    def add_secondary(self, endpoint: EndpointId) -> KernelObject | None:
+        """Connect an interface's container to Docker's bridge; return the object that the monitor then reports."""
+        pair = self._objects.get(("pair", *endpoint)) or self._objects.get(("endpoint", *endpoint))
+        if pair is None:
+            return None
+        self.secondaries[endpoint] = UNCOVERED
+        port = self._objects.get(("policy", *endpoint))
+        if not isinstance(port, PolicyPort) or not any(port.coverage):
+            return None
+        self._tables = None
+        self._objects[port.key] = replace(port, is_intact=False)
+        return pair
+
     def set_container_mtu(self, endpoint: EndpointId, mtu: int) -> None:
         """Set the MTU of a container end that is in `mtus`, as its container or runtime would."""
         self.mtus[endpoint] = mtus = replace(self.mtus[endpoint], container=mtu)
@@ -303,6 +318,8 @@ class FakeKernel:
         if isinstance(item, Tunnel) and isinstance(present, Tunnel) and item.session != present.session:
             is_proved = present.session in self.answered
             self._former[item.peer] = present if is_proved else self._former.get(item.peer, present)
+        if isinstance(item, PolicyPort) and (item.container, item.ifname) in self.secondaries:
+            self.secondaries[item.container, item.ifname] = item.coverage
         if isinstance(item, OverlayFirewall):
             self._objects.update((trust.key, trust) for trust in map(PlaintextPeer, item.first_trusted))
         self._objects[item.key] = item
@@ -361,6 +378,9 @@ class FakeKernel:
             self.runtime_owned.pop((present.container, present.ifname), None)
         if isinstance(present, ContainerVeth | LibnetworkVeth):
             self.mtus.pop((present.container, present.ifname), None)
+            self.secondaries.pop((present.container, present.ifname), None)
+        if isinstance(present, PolicyPort) and (present.container, present.ifname) in self.secondaries:
+            self.secondaries[present.container, present.ifname] = UNCOVERED
         self._interfaces.pop(key, None)
         self._without_program.discard(key)
         self._off_bridge.discard(key)
