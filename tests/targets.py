@@ -41,6 +41,9 @@ TARGETS = {
         "tests/kernel/test_libnetwork_mtu_contract.py",
         "tests/kernel/agents/test_passwords.py",
         "tests/kernel/bpf/test_network_policy_single_packets.py",
+        "tests/kernel/bpf/test_ipv6_extension_headers.py",
+        "tests/kernel/bpf/test_secondary_interfaces.py",
+        "tests/kernel/test_port_hold.py",
         "tests/kernel/bpf/test_port_clash_rules.py",
         "tests/kernel/bpf/test_learning.py",
         "tests/docker/test_attach.py",
@@ -130,6 +133,7 @@ TARGETS = {
         "tests/docker/versions/test_comparison_of_gateways.py",
         "tests/docker/versions/test_compose_up_data.py::test_a_project_that_was_started_with_options",
         "tests/docker/versions/test_compose_up_updates.py",
+        "tests/docker/versions/test_policy_coverage.py::test_agent_that_ends_during_a_start",
         "tests/docker/versions/test_project_outages.py",
         "tests/docker/versions/test_userns_remap.py",
         "tests/docs/test_compose.py",
@@ -164,7 +168,7 @@ TARGETS = {
 }
 
 OLDER_VERSIONS = {
-    "tests/docker/versions/": ("installed",),
+    "tests/docker/versions/": ("installed", "unproxied"),
     "tests/kernel/agents/test_upgrade_from_release.py::test_a_rolling_upgrade": (
         VERSION_0_6_0,
         VERSION_0_7_0,

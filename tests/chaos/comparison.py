@@ -79,6 +79,8 @@ class _Expected:
             yield f"{host.name} has allocated {allocated} addresses for {listed} and {stopped} stopped containers"
         veths = (host.namespace.process / "net/dev").read_text().count("vethwe")
         yield from _compare(f"{host.name}: the number of veth pairs", veths, len(own))
+        if "weave-hold" in host.machine("nft", "list", "tables"):
+            yield f"{host.name} still holds new ports"
         shares_labels = "shared-labels" in self.cluster.features
         for process in PROCESSES:
             count = int(process != "discovery" or shares_labels)
@@ -129,9 +131,19 @@ class _Expected:
             for host in hosts if "expose" in features else ():
                 is_allowed = target.network != NAMED and (is_open or host.name == target.host)
                 yield host.name, host.namespace, destination, is_allowed
+        yield from self._on_bridges()
         for host in hosts if "service" in features else ():
             router = Namespace(Path(f"/proc/{host.router.pid}"))
             yield "the router", router, (host.address, SERVICE_PORT), bool(self._replicas("web"))
+
+    def _on_bridges(self) -> Iterator[tuple[str, Namespace, tuple[str, int], bool]]:
+        """Yield the same for each host's connections to its containers on Docker's bridges."""
+        is_annotated = {"policy", "all-interfaces"} <= set(self.cluster.features)
+        for target in (each for each in self.containers if each.status == "running"):
+            host = self.cluster.hosts[target.host]
+            is_covered = is_annotated and target.role == "db" and target.is_attached and not host.has_previous_release
+            for address in target.namespace.bridge_addresses():
+                yield host.name, host.namespace, (address, PORT), not is_covered
 
     def _replicas(self, role: str, network: str = "weave") -> list[str]:
         """Return the addresses of a shared name: the ready containers, or all if none is ready."""

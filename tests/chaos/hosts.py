@@ -45,6 +45,8 @@ POLICY = {
         "ingress": [{"from": [{"podSelector": {"matchLabels": {f"{LABELS}role": "web"}}}]}],
     },
 }
+COVERING = {"name": "db", "annotations": {"weavenet/interfaces": "all"}}
+"""The metadata with which the policy also applies on Docker's bridges."""
 NAT = """table ip home {
     chain out { type nat hook postrouting priority srcnat; iifname host2 masquerade; }
     chain in { type filter hook forward priority filter; oifname host2 ct state != { established, related } drop; }
@@ -150,7 +152,10 @@ class Cluster:
         if "lock" in self.features:
             first.weave("lock")
         if "policy" in self.features:
-            first.weave("policy", "apply", "-", data=json.dumps(POLICY).encode())
+            policy = {**POLICY, "metadata": COVERING} if "all-interfaces" in self.features else POLICY
+            # The previous release would remove the annotation.
+            current = min(self.hosts.values(), key=lambda host: host.has_previous_release)
+            current.weave("policy", "apply", "-", data=json.dumps(policy).encode())
         if "service" in self.features:
             first.weave("service", "export", SERVICE, str(SERVICE_PORT), "--on", "all", "--to", f"web:{PORT}")
 

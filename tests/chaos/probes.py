@@ -45,8 +45,15 @@ class Namespace:
 
     def overlay_addresses(self) -> list[str]:
         """Return the addresses of its interfaces that are in the default ranges for containers."""
+        return self._addresses(r"10\.[3-6]\d")
+
+    def bridge_addresses(self) -> list[str]:
+        """Return its addresses on Docker's bridges."""
+        return self._addresses(r"172\.\d+")
+
+    def _addresses(self, prefix: str) -> list[str]:
         routes = (self.process / "net/fib_trie").read_text()
-        return sorted(set(re.findall(r"(10\.[3-6]\d\.\d+\.\d+)\n\s+/32 host LOCAL", routes)))
+        return sorted(set(re.findall(rf"({prefix}\.\d+\.\d+)\n\s+/32 host LOCAL", routes)))
 
     def ping(self, address: str) -> None:
         """Send one echo request, and wait for the reply. Raises: OSError."""

@@ -14,8 +14,13 @@ from tests.support.docker_daemon import pytestmark as pytestmark
 @pytest.mark.parametrize(
     ("seed", "docker", "features", "faults"),
     [
-        (1, "installed", "policy,service,expose,shared-labels,live-restore", "restart-docker,kill-agent,kill-dns,set"),
-        (2, "newest", "policy,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
+        (
+            1,
+            "installed",
+            "policy,all-interfaces,service,expose,shared-labels,live-restore",
+            "restart-docker,kill-agent,kill-dns,set",
+        ),
+        (2, "newest", "policy,all-interfaces,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
     ],
     ids=("seed1-installed", "seed2-newest"),
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -42,7 +42,7 @@ Pair = tuple[DockerHost, DockerHost]
 
 
 @contextmanager
-def docker_pair(kind: str, directory: Path, *options: str) -> Iterator[Pair]:
+def docker_pair(kind: str, directory: Path, *options: str, dockerd_options: Sequence[str] = ()) -> Iterator[Pair]:
     """Run two connected hosts with one of `both_dockers.DOCKERS`, and further launch options."""
     with ExitStack() as stack:
         hosts = []
@@ -50,6 +50,7 @@ def docker_pair(kind: str, directory: Path, *options: str) -> Iterator[Pair]:
             (home := directory / f"host{number}").mkdir()
             host = unstarted_host(kind, home)
             host.name += f"h{number}"
+            host.dockerd_options = tuple(dockerd_options)
             hosts.append(stack.enter_context(host))
         _link(hosts[0], hosts[1])
 

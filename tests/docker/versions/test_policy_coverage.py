@@ -1,0 +1,237 @@
+"""Tests policies with the annotation `weavenet/interfaces: all` on Docker's bridges, with real packets."""
+
+from __future__ import annotations
+
+import json
+import socket
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.docker_pair import EXTERNAL, PRIVATE, address_of, remove_containers
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.policy_lab import (
+    API,
+    ELSEWHERE,
+    HOSTS,
+    HOSTS_IPV6,
+    OTHER_PORT,
+    PORT,
+    PolicyLab,
+    namespace_of,
+    network_policy,
+    policy_lab,
+)
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import DockerHost, eventually
+
+ONLY_API = network_policy(
+    "only-api", {"app": "x"}, egress=[{"to": [{"ipBlock": {"cidr": f"{API}/32"}}], "ports": [{"port": PORT}]}]
+)
+FILTERS = "for link in $(ls /sys/class/net); do tc filter show dev $link ingress; done"
+SYSLOG_PORT = 514
+TALK = f"busybox syslogd -n -R {ELSEWHERE}:{SYSLOG_PORT} & while :; do echo .; sleep 0.01; done | busybox logger -t $0"
+"""Sends a datagram with its first argument every 10 ms."""
+
+
+@pytest.fixture(scope="module", params=DOCKERS)
+def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PolicyLab]:
+    with policy_lab(request.param, tmp_path_factory.mktemp("coverage")) as lab:
+        lab.servers.start(lab.outside, (SYSLOG_PORT,))
+        yield lab
+
+
+@pytest.fixture
+def lab(running: PolicyLab) -> Iterator[PolicyLab]:
+    yield running
+    remove_containers(running.hosts)
+
+
+def has_hold(host: DockerHost) -> bool:
+    return "weave-hold" in host("nft", "list", "tables")
+
+
+def covered_ports(host: DockerHost) -> int:
+    return host("sh", "-c", FILTERS).count("weave:from_secondary")
+
+
+def signal_agent(host: DockerHost, name: str) -> None:
+    host("sh", "-c", f"read pid _ </run/weave/weave.pid; kill -{name} $pid")
+
+
+def talk(host: DockerHost, name: str, *options: str) -> None:
+    host("docker", "run", "-d", f"--name={name}", "--stop-signal=KILL", *options, IMAGE, "sh", "-c", TALK, name)
+
+
+def heard(lab: PolicyLab, name: str) -> int:
+    return sum(f" {name}:".encode() in message for message in lab.servers.received)
+
+
+def assert_silent(lab: PolicyLab, name: str) -> None:
+    """Check that no datagram of a container has arrived by the time that 20 more of the container `control` have."""
+    before = heard(lab, "control")
+    eventually(lambda: heard(lab, "control") > before + 20)
+    assert heard(lab, name) == 0
+
+
+def test_egress_policy_holds_on_every_kind_of_attachment_until_its_annotation_is_removed(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    host("docker", "network", "create", "-dweavenet", "--ipam-driver=null", "shop")
+    host("docker", "network", "create", "local")
+    containers = [
+        lab.run(host, "flat", "--net=weave", "-lapp=x", f"-p8080:{PORT}"),
+        lab.run(host, "named", "--net=shop", "-lapp=x"),
+        lab.run(host, "proxied", "-lapp=x", is_proxied=True),
+        lab.run(host, "both", "--net=local", "-lapp=x"),
+    ]
+    host("docker", "network", "connect", "weave", "both")
+    other = lab.run(host, "other", "--net=weave", f"-p8081:{PORT}")
+    assert "annotations: {weavenet/interfaces: all}" in lab.enforce({**ONLY_API, "metadata": {"name": "only-api"}})
+    assert covered_ports(host) == 0
+    assert all(lab.reaches(container, ELSEWHERE) for container in containers)
+
+    assert lab.enforce(ONLY_API) == ""
+    forbidden = ((ELSEWHERE, PORT), (API, OTHER_PORT), (HOSTS[0], PORT), (HOSTS[0], 8081), (PRIVATE, 53))
+    with ThreadPoolExecutor(20) as pool:
+        assert all(
+            pool.map(lambda pair: lab.is_denied(pair[0], *pair[1]), ((c, to) for c in containers for to in forbidden))
+        )
+    for container in containers:
+        assert lab.reaches(container, API)
+        assert container.resolve("outside.example") == [EXTERNAL]
+    assert containers[0].connects(EXTERNAL, 53, 5)
+    assert not containers[0].connects(PRIVATE, 53, 0.5)
+    assert [host("weave", "why", "flat", f"{it}:53")[:6] for it in (EXTERNAL, PRIVATE)] == ["allowe", "denied"]
+    assert lab.reaches(lab.outside, HOSTS[0], 8080)
+    assert lab.reaches(other, ELSEWHERE)
+    assert f"default/named to {ELSEWHERE} on 80/tcp" in host("weave", "policy", "drops")
+
+    lab.enforce({**ONLY_API, "metadata": {"name": "only-api"}})
+    assert all(lab.reaches(container, ELSEWHERE) for container in containers)
+    assert covered_ports(host) == 0
+
+
+def test_private_range_does_not_admit_the_clients_of_the_userland_proxy(lab: PolicyLab) -> None:
+    def admit(*blocks: str) -> str:
+        return lab.enforce(
+            network_policy("db", {"app": "db"}, ingress=[{"from": [{"ipBlock": {"cidr": it}} for it in blocks]}])
+        )
+
+    host = lab.hosts[0]
+    db = lab.run(host, "db", "--net=weave", "-lapp=db", f"-p5432:{PORT}")
+    other = lab.run(host, "other", "--net=weave")
+    assert admit(f"{API}/32", "172.16.0.0/12") == ""
+    assert lab.reaches(lab.outside, HOSTS[0], 5432, API)
+    assert lab.reaches(db, ELSEWHERE)
+    hidden = ((lab.outside, HOSTS_IPV6[0]), (other, HOSTS[0]), (namespace_of(host), "127.0.0.1"))
+    assert all(lab.is_denied(client, address, 5432) for client, address in hidden)
+    assert lab.is_denied(lab.outside, HOSTS[0], 5432, ELSEWHERE)
+
+    assert "published on other addresses: db on" in admit("127.0.0.1/32")
+    assert all(lab.reaches(client, address, 5432) for client, address in hidden)
+
+
+def test_neighbour_on_the_bridge_cannot_pose_as_an_allowed_container(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    lab.run(host, "db", "-lapp=db", is_proxied=True)
+    lab.run(host, "app", "--net=weave", "-lapp=app")
+    plain, app = lab.run(host, "plain"), address_of(host, "app")
+    host("nsenter", f"--net=/proc/{plain.process.name}/ns/net", "ip", "addr", "add", app, "dev", "eth0")
+    lab.enforce(
+        network_policy("db", {"app": "db"}, ingress=[{"from": [{"podSelector": {"matchLabels": {"app": "app"}}}]}])
+    )
+    assert not lab.arrives(
+        plain, (address_of(host, "db", "bridge"), PORT), socket.SOCK_DGRAM, is_expected=False, source=app
+    )
+    assert "with a source address of the overlay" in host("weave", "policy", "drops")
+
+
+def test_interface_that_is_no_veth_pair_is_reported(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    if not host.succeeds("sh", "-ec", "ip link add probe link eth1 type macvlan; ip link delete probe"):
+        pytest.skip("this kernel has no macvlan")
+    host(
+        "docker",
+        "network",
+        "create",
+        "-dmacvlan",
+        "-oparent=eth1",
+        "--subnet=198.18.10.0/24",
+        "--ip-range=198.18.10.128/25", "--gateway=198.18.10.1",
+        "lan",
+    )
+    container = lab.run(host, "camera", "--net=lan", "-lapp=x")
+    host("docker", "network", "connect", "weave", "camera")
+    eventually(lambda: "camera" in lab.enforce(ONLY_API))
+    assert "that is not a bridge" in json.loads(host("weave", "policy", "ls", "--json"))[0]["Uncovered"][0]
+    assert "! does not cover all interfaces of camera" in host("weave", "policy", "ls")
+    assert "that is not a bridge" in host.try_run("weave", "doctor").stdout
+    assert lab.reaches(container, ELSEWHERE)
+    assert host("weave", "why", "camera", f"{ELSEWHERE}:{PORT}").startswith("allowed")
+
+
+def test_no_datagram_escapes_at_a_start_or_while_networks_change(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    lab.enforce(ONLY_API)
+    for name in ("shop", "blog"):
+        host("docker", "network", "create", "-dweavenet", "--ipam-driver=null", name)
+    talk(host, "control", "--net=weave")
+    talk(host, "closed", "--net=shop", "-lapp=x")
+    for command in ("restart closed", "network connect blog closed", "network disconnect shop closed"):
+        host("docker", *command.split())
+        assert_silent(lab, "closed")
+    assert lab.reaches(namespace_of(host, "closed"), API)
+    eventually(lambda: not has_hold(host))
+
+
+@pytest.mark.parametrize("step", ["hold", "port", "programs"])
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, step: str, ending: str) -> None:
+    host, name = lab.hosts[0], f"closed-{step}-{ending}"
+    lab.enforce(ONLY_API)
+    talk(host, "control", "--net=weave")
+    has_happened = {
+        "hold": "nft list tables | grep -q weave-hold",
+        "port": "[ $(ls /sys/class/net/docker_gwbridge/brif | wc -l) = 2 ]",
+        "programs": f"({FILTERS}) | grep -q from_secondary",
+    }[step]
+    end = "kill -KILL $pid" if ending == "kill" else "weave stop"
+    script = f"read pid _ </run/weave/weave.pid; until {has_happened} || [ -e /run/started ]; do :; done; {end}"
+    host("rm", "-f", "/run/started")
+    with ThreadPoolExecutor(1) as pool:
+        ended = pool.submit(host, "sh", "-c", script)
+        options = ("-d", f"--name={name}", "--stop-signal=KILL", "--net=weave", "-lapp=x")
+        has_started = host.succeeds("docker", "run", *options, IMAGE, "sh", "-c", TALK, name)
+        host("touch", "/run/started")
+        ended.result()
+    assert_silent(lab, name)
+    assert ("new containers on Docker's bridges have no network" in host.try_run("weave", "doctor").stdout) == has_hold(
+        host
+    )
+    assert ending == "kill" or not has_hold(host)
+    unrelated = lab.run(host, "unrelated")
+
+    host("weave", "launch", "--resume")
+    eventually(lambda: not has_hold(host))
+    assert_silent(lab, name)
+    eventually(lambda: lab.reaches(unrelated, ELSEWHERE))
+    assert not has_started or lab.reaches(namespace_of(host, name), API)
+
+
+def test_policy_holds_without_an_agent_and_reset_leaves_nothing(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    lab.enforce(ONLY_API)
+    talk(host, "control")
+    host.proxied("run", "-d", "--name=shimmed", "--stop-signal=KILL", "-lapp=x", IMAGE, "sh", "-c", TALK, "shimmed")
+    for command in ("stop", "launch --resume"):
+        host("weave", *command.split())
+        time.sleep(1)
+        assert_silent(lab, "shimmed")
+    assert covered_ports(host) == 1
+    signal_agent(host, "KILL")
+    host("nft", "add", "table", "bridge", "weave-hold")
+    host("weave", "reset", "--force")
+    assert (covered_ports(host), has_hold(host)) == (0, False)
