@@ -89,7 +89,7 @@ class Host:
 def docker_dns_figures(starts: int = STARTS, baseline: str = "") -> dict[str, float]:
     """Measure both hosts. `baseline` is the path of another `weave` command."""
     without = (baseline, "launch") if baseline else (WEAVE, "launch", "--plugin-dns=false")
-    with _host(WEAVE, "launch") as relayed, _host(*without) as plain:
+    with launched_host(WEAVE, "launch") as relayed, launched_host(*without) as plain:
         rounds = [(relayed.time_start(), plain.time_start()) for _ in range(starts)]
         return {
             "docker_start_ms": statistics.median(ours[0] for ours, _ in rounds),
@@ -133,7 +133,8 @@ def docker_host() -> Iterator[Host]:
 
 
 @contextmanager
-def _host(weave: str, *launch: str) -> Iterator[Host]:
+def launched_host(weave: str, *launch: str) -> Iterator[Host]:
+    """Run a host with Docker, an agent and the container `resident`."""
     with docker_host() as host:
         host.run(weave, *launch).check_returncode()
         host.run(weave, "dns-add", "10.47.0.1", "-h", f"{REMOTE}.weave.local").check_returncode()
