@@ -93,6 +93,16 @@ def test_all_tables_are_written_beside_the_sets_of_a_newer_nft(world: World) -> 
     assert "were not checked: inet theirs" in report
 
 
+def test_another_number_of_endpoints_replaces_the_rules_beside_the_sets_of_a_newer_nft(world: World) -> None:
+    def rules() -> str:
+        return world.run("A", *nft_of("trixie"), "list", "table", "inet", "weave-services")
+
+    world.weave("A", "service", "bind", "web", world.address("A.one"), world.address("B.two"))
+    eventually_equal(lambda: "mod 2 offset 4" in rules(), True)
+    export_service(world)
+    eventually_equal(lambda: "mod 2 offset 4" in rules(), False)
+
+
 def test_older_nft_versions_can_list_a_ruleset_with_our_tables(world: World) -> None:
     oldest, newer = nft_of("bullseye"), nft_of("trixie")
     eventually_equal(lambda: our_tables(world), TABLES)
