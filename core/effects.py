@@ -16,7 +16,7 @@ from core.kernel.scope import Part
 from core.log_level import LogLevel
 from core.membership.lock.saved_state import SavedAccessList
 from core.protocol.messages import Message
-from core.services.health_checks import Check
+from core.services.health_checks import Check, ReturnPath
 from core.types import Address, LinkId, RequestId, Ticket
 from crdt.fact import Delta, Origin
 
@@ -166,6 +166,14 @@ class CheckEndpoints:
 
 
 @dataclass(frozen=True, slots=True)
+class EnsureReturnPaths:
+    """Replace the set of return paths to install and repair, and report `ReturnPathsChecked`. Remove no path."""
+
+    paths: tuple[ReturnPath, ...]
+    """Each once, ascending."""
+
+
+@dataclass(frozen=True, slots=True)
 class Ok:
     """A request succeeded."""
 
@@ -213,6 +221,7 @@ Effect = (
     | ListContainers
     | SetRelay
     | CheckEndpoints
+    | EnsureReturnPaths
     | Answer
     | EmitLog
 )

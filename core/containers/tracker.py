@@ -144,6 +144,12 @@ class Tracker(Component):
         """Whether this host has containers, and Docker has not responded for `DOCKER_DOWN_MS`."""
         return self._is_docker_down and bool(self.containers)
 
+    def netns_of(self, holder: str) -> str:
+        """Return the network namespace of an interface on one of our Docker networks; empty if it is not known."""
+        container = self._containers.get(self._by_holder.get(holder, ""))
+        endpoints = () if container is None else container.endpoints
+        return next((endpoint.netns for endpoint in endpoints if endpoint.holder == holder), "")
+
     def network_owner(self, ident: str) -> Container | None:
         """Return the container whose network namespace another one shares; None if there is none."""
         return self._containers.get(self._sidecars.get(ident, ""))

@@ -68,7 +68,9 @@ def value_of(record: Definition) -> str:
     if not record.kind:
         return REMOVAL
     targets = sorted(record.targets)
-    return ascii((record.kind, record.protocol, record.port, record.hosts, targets, record.check, record.network))
+    value = ascii((record.kind, record.protocol, record.port, record.hosts, targets, record.check, record.network))
+    # Without the option, the value must equal that of earlier versions.
+    return f"{value} keeps the client's address" if record.keeps_client_address else value
 
 
 def is_from_kubernetes(record: Definition | None) -> bool:

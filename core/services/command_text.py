@@ -42,4 +42,6 @@ def _definition(record: ServiceRecord | ServiceStatus, hosts: Iterable[str]) -> 
         words += ("--check", record.check)
     if record.network:
         words += ("--network", record.network)
+    if record.keeps_client_address:
+        words.append("--keep-client-address")
     return shlex.join(words)

@@ -1,11 +1,14 @@
-"""Looks up and deletes whole nftables tables over netlink, which needs no subprocess and works where `nft` crashes."""
+"""Looks up and deletes nftables tables over netlink, which needs no subprocess and works where `nft` crashes."""
 
 from __future__ import annotations
+
+import struct
 
 from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.nfnetlink.nftsocket import (
     NFT_MSG_DELTABLE,
+    NFT_MSG_GETRULE,
     NFT_MSG_GETTABLE,
     nft_table_msg,
 )
@@ -17,6 +20,10 @@ NFTABLES: int = NFNL_SUBSYS_NFTABLES << 8
 NFNL_MSG_BATCH_BEGIN, NFNL_MSG_BATCH_END = 16, 17
 NFT_TABLE = 1
 """The attribute with the table's name, which has the same number in all message types."""
+NFTA_RULE_USERDATA = 7
+"""The attribute in which nft stores a rule's comment."""
+NFGENMSG = struct.Struct("=Bxxx")
+"""`struct nfgenmsg`, with only the family."""
 FAMILIES = {"inet": 1, "ip": 2, "arp": 3, "bridge": 7, "ip6": 10}
 """`NFPROTO_*`. Source: linux/netfilter.h."""
 
@@ -28,6 +35,14 @@ def has_table(family: str, table: str) -> bool:
     except FileNotFoundError:
         return False
     return True
+
+
+def count_rules(family: str, table: str, comment: str) -> int:
+    """Return how many rules of a table have a comment; 0 without the table. Raises: OSError."""
+    request = NFGENMSG.pack(FAMILIES[family]) + client.attribute(NFT_TABLE, table.encode() + b"\0")
+    rules = client.dump(NETLINK_NETFILTER, NFTABLES | NFT_MSG_GETRULE, request).bodies
+    text = comment.encode() + b"\0"
+    return sum(text in client.value_of(rule[NFGENMSG.size :], NFTA_RULE_USERDATA) for rule in rules)
 
 
 def delete_table(family: str, table: str) -> bool:

@@ -124,6 +124,12 @@ def replace_gateway_route(index: int, destination: str, gateway: str) -> None:
     _route("replace", index, destination, proto=RTPROT_WEAVE, gateway=gateway, flags=["onlink"])
 
 
+def replace_default_route(index: int, table: int, gateway: str) -> None:
+    """Set the IPv4 default route of a routing table. Without a gateway, the route has link scope."""
+    next_hop: dict[str, object] = {"gateway": gateway, "flags": ["onlink"]} if gateway else {"scope": "link"}
+    _route("replace", index, "0.0.0.0/0", proto=RTPROT_WEAVE, table=table, **next_hop)
+
+
 def remove_route(index: int, destination: str) -> None:
     """Remove a route of any scope. Raises ProcessLookupError if there is none."""
     _route("del", index, destination, scope="nowhere")

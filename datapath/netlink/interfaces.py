@@ -11,6 +11,7 @@ import errno
 import ipaddress
 import socket
 import struct
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -35,7 +36,7 @@ RTMSG = struct.Struct("=BB2xBBxB4x")
 """`struct rtmsg`: family, prefix length, table, protocol, type. In a rule's header, the last one is the action."""
 RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE, RTA_MARK = 1, 4, 5, 7, 15, 16
 RTN_LOCAL = 2
-FRA_DST, FRA_IIFNAME, FRA_PRIORITY, FRA_FWMARK = 1, 3, 6, 10
+FRA_DST, FRA_IIFNAME, FRA_PRIORITY, FRA_FWMARK, FRA_TABLE, FRA_SPORT_RANGE = 1, 3, 6, 10, 15, 23
 """Source: linux/if_addr.h, linux/rtnetlink.h, linux/fib_rules.h."""
 FILTERED_DUMPS_MAX = 8
 """A filtered dump still makes the kernel walk all routes. This many cost about as much as reading every route once."""
@@ -138,6 +139,10 @@ class RoutingRule:
     mark: int
     action: int
     """`FR_ACT_*`."""
+    table: int = 0
+    """The routing table that it selects; 0 for none."""
+    source_port: int = 0
+    """The first of the source ports that it matches; 0 for any."""
 
 
 def find(name: str) -> Interface | None:
@@ -260,6 +265,16 @@ def route_to(address: str, mark: int = 0) -> tuple[int, str]:
     return _number(values.get(RTA_OIF)), _ip(body[0], values.get(RTA_PREFSRC))
 
 
+def next_hop_to(address: str, mark: int) -> tuple[int, str]:
+    """Return the egress interface's index and the gateway, if any, for marked packets to a destination.
+
+    Raises: OSError, also if there is no route.
+    """
+    body = _look_up(address, mark)
+    values = attributes(body[RTMSG.size :])
+    return _number(values.get(RTA_OIF)), _ip(body[0], values.get(RTA_GATEWAY))
+
+
 def egress_ifindex(host: str) -> int:
     """Return the index of the egress interface for an address; 0 without a route."""
     try:
@@ -299,6 +314,8 @@ def parse_rule(body: bytes) -> RoutingRule | None:
         input_device=_text(values.get(FRA_IIFNAME)),
         mark=_number(values.get(FRA_FWMARK)),
         action=action,
+        table=_number(values.get(FRA_TABLE)),
+        source_port=int.from_bytes(values.get(FRA_SPORT_RANGE, b"")[:2], sys.byteorder),
     )
 
 

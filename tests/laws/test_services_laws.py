@@ -110,7 +110,7 @@ def test_endpoint_selection_does_not_leak_memory_for_deleted_services() -> None:
     facts, sizes = FactIndex(Origin(ME, 1)), []
     context = Context(Config(ME, "me"), Store(), facts, random.Random(1), Instant(1_000, 0))
     registry = ServiceRegistry(context)
-    selection, local_endpoints = EndpointSelection(registry, ME), LocalEndpoints(context, registry)
+    selection, local_endpoints = EndpointSelection(registry, ME), LocalEndpoints(context, registry, lambda _holder: "")
     for seq in range(1, 400, 2):
         definition = put(
             service_key(f"s{seq}"), ServiceRecord(f"s{seq}", 1, EXPORT, "tcp", 80, (), ("web:80",), (), "tcp", 0)

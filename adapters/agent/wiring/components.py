@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from adapters.agent.children.handover import ChildProcess
 from adapters.agent.health_checks.checker import Checker
+from adapters.agent.health_checks.return_paths import ReturnPathChecker
 from adapters.agent.kernel.address_prober import AddressProber
 from adapters.agent.kernel.device_readiness import DeviceReadiness
 from adapters.agent.lifecycle.configuration import Configuration
@@ -44,7 +45,7 @@ from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import UnderlayCache
 from datapath.driver import KernelDriver
-from datapath.firewall import dns_redirect, retired_tables
+from datapath.firewall import dns_redirect, retired_tables, return_path
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.monitor import Monitor
 from datapath.sleeve.process import Sleeve
@@ -121,6 +122,7 @@ def create_components(
         AddressProber(Prober(config.bridge), loop.report, log.write),
         TrafficWatch(replica, driver.take_active_destinations, loop),
         Checker(loop.report),
+        ReturnPathChecker(loop.report, return_path.ensure),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, UnderlayCache(config.bridge), loop),
         *user_facing_parts(

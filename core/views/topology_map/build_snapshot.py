@@ -74,7 +74,7 @@ def draw(
     and `is_revoked address lost_at_ms`. In a locked network, its `admitted_by` is a nickname, or empty for the
     password; otherwise null.
 
-    A service also has `trouble advice caveats lost_hosts`.
+    A service also has `trouble advice caveats lost_hosts keeps_client_address`.
 
     In `links`, `containers` and `names`, the parts of an ID are joined with tabs.
 
@@ -394,6 +394,7 @@ def _services(status: Status) -> Iterator[tuple[str, Item]]:
                 "trouble": service.problem,
                 "advice": service.advice,
                 "caveats": service.caveats,
+                "keeps_client_address": service.keeps_client_address,
                 "lost_hosts": service.lost_hosts,
                 "at_ms": _number(service.at_ms),
             },

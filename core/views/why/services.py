@@ -49,6 +49,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     return headline, (
         *_problem_steps(status),
         last_change,
+        *_client_address(record),
         *_projects(record),
         *_joined(evidence, record),
         *_endpoint_steps(evidence, record, status),
@@ -76,6 +77,12 @@ def _writer(evidence: Evidence, fact: ParsedFact[ServiceRecord]) -> str:
 def _forwarding_text(record: ServiceRecord) -> str:
     former = f" (to {', '.join(record.former)} until one of those is healthy)" if record.former else ""
     return f"forwards to {', '.join(record.targets)}{former}"
+
+
+def _client_address(record: ServiceRecord) -> Iterator[Step]:
+    if record.keeps_client_address:
+        text = "it keeps the client's address (--keep-client-address), so replies return through the exporting host"
+        yield Step(text, depth=1, is_main=True)
 
 
 def _projects(record: ServiceRecord) -> Iterator[Step]:

@@ -1,0 +1,43 @@
+"""Explains why an endpoint lacks a return path (`core.services.return_paths`), for the status of its export."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from core.context import Context
+from core.facts.types import EndpointRecord
+from core.ipam.peer_names import PeerLabels
+from core.services.return_paths import gateway_of, has_return_path
+from core.types import Address, Cidr, PeerName, is_v4
+
+PathFailures = Mapping[tuple[Address, PeerName], str]
+"""Why return paths of local endpoints do not work, by the endpoint's address and the exporting host."""
+
+
+class MissingReturnPaths:
+    """The explanations for one status."""
+
+    def __init__(self, context: Context, failures: PathFailures) -> None:
+        self._context = context
+        self._failures = failures
+        self._labels = PeerLabels(context)
+
+    def hosts(self, endpoint: EndpointRecord, exporting: Sequence[PeerName]) -> list[PeerName]:
+        """Return those of some exporting hosts through which an endpoint has no return path."""
+        return [host for host in exporting if not has_return_path(self._context.facts, endpoint, host)]
+
+    def text(self, peer: PeerName, endpoint: EndpointRecord, missing: Sequence[PeerName]) -> str:
+        """Return what an endpoint on `peer` lacks and why, as a predicate of a sentence."""
+        return f"has no return path through {self._labels.listed(missing)}: {self._reason(peer, endpoint, missing[0])}"
+
+    def _reason(self, peer: PeerName, endpoint: EndpointRecord, host: PeerName) -> str:
+        cidr = Cidr(Address(endpoint.address), endpoint.prefix)
+        if not is_v4(cidr.address):
+            return "--keep-client-address supports only IPv4"
+        if not endpoint.attachment:
+            return "it is an import or a host, not a container; export it without --keep-client-address"
+        if not gateway_of(self._context.facts, host, cidr):
+            return f"{self._labels.of(host)} has no address in {cidr.subnet}"
+        if peer == self._context.me:
+            return self._failures.get((cidr.address, host), "not published yet")
+        return f"run 'weave service ls' on {self._labels.of(peer)} to see why"
