@@ -8,6 +8,7 @@ from __future__ import annotations
 from sim.action import FORMER_NAMES, Action, HostIndex, action_name
 from sim.faults.addresses import AllocateAddresses, ClaimAddress, ReclaimAddress, ReleaseAddresses
 from sim.faults.ageing import RemoveDead, ReplaceMachine
+from sim.faults.client_addresses import DivertReplies
 from sim.faults.clusters import (
     DeleteNode,
     KubectlApply,
@@ -134,6 +135,7 @@ __all__ = [
     "DeleteNode",
     "Detach",
     "DisconnectForeignMachines",
+    "DivertReplies",
     "DriftClock",
     "DropNetlinkEvents",
     "ExitContainer",

@@ -31,6 +31,7 @@ class Promised:
     """Its named network; empty for `weave`."""
     listener: str = ALL_HOSTS
     """The peer name of the host that listens. A reinstall under another name does not take the service over."""
+    keeps_client_address: bool = False
 
     def listens_on(self, peer: str) -> bool:
         return not self.is_gone and self.listener in (ALL_HOSTS, peer)
@@ -43,6 +44,8 @@ class ExpectedServices:
         self._services: dict[int, Promised] = {}
         self._shared: OrderedSet[int] = OrderedSet()
         """The services that several hosts change."""
+        self.modes: dict[int, OrderedSet[bool]] = {}
+        """By service, the values of `--keep-client-address` with which it has ever been requested."""
         self.exposures: dict[tuple[int, str], bool | None] = {}
         """By host and named network, whether the host is exposed there; None while that is unknown."""
 
@@ -60,7 +63,7 @@ class ExpectedServices:
     def record_request(self, host: int, service: int, container: str, network: str = "", *, listener: str = "") -> bool:
         """Record a request to create or update a service. Return False if that host may not change it now.
 
-        A service that is bound again keeps its network and its hosts.
+        A service that is bound again keeps its network, its hosts and its options.
         """
         expected = self._services.get(service)
         if expected is not None and expected.host != host and not (network or expected.network):
@@ -70,11 +73,19 @@ class ExpectedServices:
             return not network
         if expected is not None and (expected.host != host or not expected.is_sure):
             return False
+        promised = Promised(host, container, network=network, listener=listener or ALL_HOSTS)
         if expected is not None and not expected.is_gone:
-            network = network or expected.network
-            listener = listener or expected.listener
-        self._services[service] = Promised(host, container, network=network, listener=listener or ALL_HOSTS)
+            promised.network = network or expected.network
+            promised.listener = listener or expected.listener
+            promised.keeps_client_address = expected.keeps_client_address
+        self._services[service] = promised
         return True
+
+    def record_mode(self, service: int, *, keeps_client_address: bool) -> None:
+        """Record the option of a definition whose request was just recorded."""
+        self.modes.setdefault(service, OrderedSet()).add(keeps_client_address)
+        if service in self._services:
+            self._services[service].keeps_client_address = keeps_client_address
 
     def remove(self, host: int, service: int) -> bool:
         """Record a request to remove a service. Return False if it does not exist."""

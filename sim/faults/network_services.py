@@ -32,6 +32,8 @@ class ServeOnNetwork(HostAction):
     """The container of an export, on any host; empty for an import of an external server."""
     is_everywhere: bool = False
     """Whether all hosts serve it, instead of only this one."""
+    keeps_client_address: bool = False
+    """As in `Export`. The step is also skipped for an import."""
     tone = ActionCategory.USE
     phrases = ("a service is created on a Docker network", "{} services are created on Docker networks")
 
@@ -39,13 +41,19 @@ class ServeOnNetwork(HostAction):
         host, name, services = simulation.world.hosts[self.host], name_of(self.service), simulation.expected.services
         if host.replica is None or not host.config.datapath:
             return False
+        keeps = self.keeps_client_address
+        if keeps and (self.is_everywhere or not self.target):
+            return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
         if not services.record_request(host.index, self.service, self.target, self.network, listener=listener):
             return False
+        services.record_mode(self.service, keeps_client_address=keeps)
         simulation.has_named_networks = True
         kind, target = ("export", self.target) if self.target else ("import", EXTERNAL_SERVER)
         port, hosts = str(services.port_of(self.service)), ("all",) if self.is_everywhere else ()
-        command = ServiceSet(name, kind, port, hosts, (f"{target}:80",), network=self.network)
+        command = ServiceSet(
+            name, kind, port, hosts, (f"{target}:80",), network=self.network, keeps_client_address=keeps
+        )
         simulation.command(host, name, "set-service", command)
         return True
 

@@ -30,11 +30,15 @@ class Export(HostAction):
     """The endpoint; empty for all containers."""
     is_everywhere: bool = False
     """Whether all hosts listen on the port, instead of only this one."""
+    keeps_client_address: bool = False
+    """`--keep-client-address`. The step is skipped if it also names all hosts, which the agent refuses."""
     tone = ActionCategory.USE
     phrases = ("a service is created", "{} services are created or updated")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
+        if self.keeps_client_address and self.is_everywhere:
+            return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
         if host.replica is None or not simulation.expected.services.record_request(
             host.index, self.service, self.container, listener=listener
@@ -42,9 +46,10 @@ class Export(HostAction):
             return False
         hosts = ("all",) if self.is_everywhere else ()
         port = simulation.expected.services.port_of(self.service)
-        simulation.command(
-            host, name, "set-service", ServiceSet(name, "export", str(port), hosts, _targets(self.container))
-        )
+        keeps, targets = self.keeps_client_address, _targets(self.container)
+        simulation.expected.services.record_mode(self.service, keeps_client_address=keeps)
+        command = ServiceSet(name, "export", str(port), hosts, targets, keeps_client_address=keeps)
+        simulation.command(host, name, "set-service", command)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

@@ -150,6 +150,10 @@ class Host:
     """Whether the DNS server has received a full set of records. Until then, it ignores updates."""
     sick: OrderedSet[str] = field(default_factory=OrderedSet)
     """Containers whose programs do not respond."""
+    return_paths: dict[str, dict[tuple[str, str], str]] = field(default_factory=dict)
+    """By network namespace, then by its address and an exporting peer: the gateway of the container's replies."""
+    diverted: OrderedSet[str] = field(default_factory=OrderedSet)
+    """The network namespaces in which a routing rule of the container overrides all return paths."""
     is_write_due: bool = False
     """Whether a delayed write of unsynced commits is scheduled."""
     is_copy: bool = False

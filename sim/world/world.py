@@ -24,6 +24,7 @@ from core.effects import (
     DumpKernel,
     Effect,
     EmitLog,
+    EnsureReturnPaths,
     Execute,
     Hangup,
     LookAtKernel,
@@ -85,6 +86,7 @@ from sim.world.host import Codec, Host, MakeReplicaLike, Watcher
 from sim.world.kernel import FakeKernel
 from sim.world.names import netns_of
 from sim.world.netlink import Netlink, notified_part
+from sim.world.return_paths import ReturnPathChecks
 from sim.world.tcp_connections import Connection, End, Network
 from sim.world.tcp_handshake import TcpHandshakes
 from sim.world.trace import Trace, effects_text, event_text
@@ -133,6 +135,7 @@ class World:
         self.traffic = Traffic(seed, self.hosts, self.network, self.tunnels, lambda: self.now_us)
         self._dials = TcpHandshakes(self.network, self.hosts, schedule=self.schedule, apply=self.apply)
         self._health_checks = EndpointChecks(self.schedule, self.apply)
+        self.return_paths = ReturnPathChecks(self.schedule, self.apply)
         self.watcher: Watcher | None = None
         self._past_marks: dict[str, int] = {}
         self._make_replica = make_replica
@@ -218,6 +221,7 @@ class World:
             host.is_powered_off = True
             host.kernel = FakeKernel(fail=self._missing_namespace(host))
             host.netns.clear()
+            host.return_paths.clear()
         self.tunnels.look()
         if self.watcher is not None:
             self.watcher.crashed(host)
@@ -290,6 +294,7 @@ class World:
     def end_netns(self, host: Host, container: str) -> None:
         """Destroy a container's network namespace, and the kernel objects in it."""
         host.netns.discard(netns_of(container))
+        host.return_paths.pop(netns_of(container), None)
         for item in host.kernel.observe():
             if isinstance(item, ContainerVeth | LibnetworkVeth) and item.container == container:
                 host.kernel.lose(item)
@@ -396,6 +401,8 @@ class World:
                     _serve(host, answers)
             case CheckEndpoints():
                 self._health_checks.set_endpoints(host, effect)
+            case EnsureReturnPaths():
+                self.return_paths.set_paths(host, effect)
             case Answer():
                 if self.watcher is not None:
                     self.watcher.answered(host, effect)
