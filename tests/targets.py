@@ -137,6 +137,8 @@ TARGETS = {
         "tests/docs/test_multicast.py",
         "tests/docs/test_replace_server.py::test_a_locked_network",
         "tests/docs/test_service_recipes.py",
+        "tests/kernel/agents/test_client_addresses.py::test_firewall_",
+        "tests/kernel/agents/test_client_addresses.py::test_release_",
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/kernel/agents/test_nebula.py",
         "tests/sim/test_dask_cluster.py",

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import shlex
 import socket
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -19,8 +18,8 @@ from datapath.firewall import bridge_accept, nat, services
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from tests.kernel.agents.firewalld import Firewalld
+from tests.kernel.agents.ufw import ufw_command
 from tests.kernel.datapath_world import Namespace
-from tests.support import debian_root
 
 ADDRESSES = {
     4: ("192.0.2.1", "192.0.2.2", "10.32.0.1", "10.32.0.2", "10.32.0.0/24"),
@@ -64,17 +63,8 @@ class FirewalledHost:
         assert result.returncode == 0, f"{script}: {result.stdout}{result.stderr}"
 
     def install_ufw(self, directory: Path) -> None:
-        """Provide the command `ufw`. Its files exist only in its own mount namespace. Raises: UnavailableError."""
-        root = debian_root.ufw()
-        self.run(f"""
-            cd {directory}; mkdir work usr; cp -a {root}/etc .; cp -a {root}/lib usr/
-            cp -L {root}/usr/share/ufw/iptables/*.rules {root}/usr/share/ufw/ufw.conf etc/ufw/
-            sed -i '/^IPT_SYSCTL=/d; s/^IPT_MODULES=.*/IPT_MODULES=""/' etc/default/ufw""")
-        script = f"""
-            mount -t overlay none -o lowerdir=/etc,upperdir={directory}/etc,workdir={directory}/work /etc
-            mount -t overlay none -o lowerdir={directory}/usr:{root}/usr:/usr /usr; mount -t tmpfs none /run
-            PYTHONPATH={root}/usr/lib/python3/dist-packages exec {sys.executable} -B /usr/sbin/ufw "$@" """
-        self._functions += f'ufw() {{ unshare --mount sh -ec {shlex.quote(script)} ufw "$@"; }}\n'
+        """Provide the command `ufw`. Raises: UnavailableError."""
+        self._functions += f'ufw() {{ {shlex.join(ufw_command(directory))} "$@"; }}\n'
 
     def start_firewalld(self, directory: Path, kind: type[Firewalld] = Firewalld) -> None:
         """Start firewalld, and provide the command `firewall-cmd`. Raises: UnavailableError."""

@@ -66,6 +66,7 @@ RunService = Callable[[str], tuple[str, list[Command]]]
     ("args", "command"),
     [
         ("export web 80", ServiceSet("web", "export", "80", (), ())),
+        ("export web 80 --keep-client-address", ServiceSet("web", "export", "80", (), (), keeps_client_address=True)),
         (
             "export dns 53/udp --on h1 --on=h2 --to app:5353 --to shop_web_1 --to 10.32.0.7:53 --to [fd00::7]:53 "
             "--check x",

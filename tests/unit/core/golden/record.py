@@ -20,6 +20,7 @@ from core.facts.keys import (
     access_key,
     admission_key,
     container_key,
+    endpoint_key,
     enforced_key,
     forgotten_key,
     host_key_key,
@@ -50,6 +51,7 @@ from core.facts.types import (
     AccessRecord,
     AdmissionRecord,
     ContainerRecord,
+    EndpointRecord,
     EnforcedRecord,
     ForgottenRecord,
     HostKeyRecord,
@@ -116,6 +118,8 @@ UNSTARTED = replace(CONTAINER, state="stopped", exit_code=128, has_crashed=True,
 LOCAL_UNSTARTED = replace(LOCAL, state="stopped", start_error="mount", needs=("mq.weave.local.",), has_own_network=True)
 LAST_ADDRESSES = LastAddresses(("a 203.0.113.9:6783",), ("c [2001:db8::9]:6783",))
 JOINED = JoinedRecord("shop_default", "10.61.220.16/22", True, "")
+MAIL = ServiceRecord("mail", 1, "export", "tcp", 25, ("a",), ("smtp:25",), (), "tcp", 7, keeps_client_address=True)
+MAIL_ENDPOINT = EndpointRecord("mail", "smtp:25", address_of("10.32.0.7"), 12, 25, 7, "", ("a 10.32.0.1",), "c0ffee 5")
 GAME = ServiceRecord(
     "game", 2, "export", "udp", 27015, (), ("server:27015",), (), "none", 7, "games", ("server:27015 games",)
 )
@@ -185,6 +189,8 @@ def main() -> None:
         put(purged_key(b""), PurgedRecord(bytes.fromhex("789c030000000001"))),
         put(joined_key(JOINED.network), JOINED),
         put(service_key(GAME.name), GAME),
+        put(service_key(MAIL.name), MAIL),
+        put(endpoint_key(MAIL.name, "smtp:25", address_of("10.32.0.7"), 25), MAIL_ENDPOINT),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
         put(host_key_key(), HostKeyRecord("c7" * 16, "0.8.0", "1d" * 16)),
         put(access_key("revoked", "c7" * 16), AccessRecord()),
@@ -220,6 +226,8 @@ def kinds_of(message: Message) -> Iterator[str]:
                     yield f"Deltas with {fact.kind}"
                     if b"network_kind" in (fact.body or b""):
                         yield f"Deltas with {fact.kind} on a named network"
+                    if b"keeping_kind" in (fact.body or b"") or b"return_paths" in (fact.body or b""):
+                        yield f"Deltas with {fact.kind} that keeps the client's address"
                     if b"start_error" in (fact.body or b""):
                         yield f"Deltas with {fact.kind} after a failed start"
 

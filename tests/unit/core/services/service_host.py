@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from core.effects import CheckEndpoints, Effect
+from core.effects import CheckEndpoints, Effect, EnsureReturnPaths
 from core.events import (
     AttachRequested,
     Command,
     CommandReceived,
     EndpointsChecked,
+    ReturnPathsChecked,
     ServiceSet,
 )
 from core.facts.types import EndpointRecord, NameRecord
 from core.kernel.nat_objects import Listener, NatRules, Services
-from core.services.health_checks import CheckResult
+from core.services.health_checks import CheckResult, ReturnPath, ReturnPathResult
 from core.services.status import ServiceStatus
 from core.types import PeerName
 from crdt.fact import Change, Delta, Origin
@@ -31,6 +32,8 @@ class Host(Driven):
         self.ports_in_use: tuple[tuple[str, int], ...] = ()
         self.routes: dict[str, str] = {}
         """By subnet, the route that overlaps it."""
+        self.paths: tuple[ReturnPath, ...] = ()
+        """The return paths that the agent has to check."""
         self.is_slow = is_slow
         super().__init__(config(datapath=True), streams, kernel)
 
@@ -40,6 +43,13 @@ class Host(Driven):
             self.check_request = effect
             if not self.is_slow:
                 self.run_checks()
+        elif isinstance(effect, EnsureReturnPaths):
+            self.paths = effect.paths
+
+    def check_paths(self, why: str = "") -> None:
+        """Report one result for all return paths."""
+        self.process(self.book.happens(ReturnPathsChecked(tuple(ReturnPathResult(path, why) for path in self.paths))))
+        self.settle()
 
     def run_checks(self) -> None:
         """Run all checks."""

@@ -18,7 +18,11 @@ def test_service_is_set_with_all_its_hosts_and_targets_and_a_warning_is_returned
 
 def test_unknown_kind_is_refused(tmp_path: Path) -> None:
     outcome = send(tmp_path, "POST /services/shop", [("kind", "forward")])
-    assert outcome == (400, "invalid service kind 'forward': expected export or import\n", [])
+    assert outcome == (
+        400,
+        "invalid service kind 'forward': expected export, import or export-keep-client-address\n",
+        [],
+    )
 
 
 def test_service_is_found_by_its_name_in_any_case(tmp_path: Path) -> None:

@@ -47,3 +47,9 @@ def test_named_network_is_shown_below_the_unchanged_columns() -> None:
     status = replace(snapshot(), services=(replace(DNS, network="proxy"),))
     assert services_text(status).splitlines()[1:3] == ["dns   import  53/udp  all    ns:53", "  network proxy"]
     assert json.loads(services_json(status))[0]["Network"] == "proxy"
+
+
+def test_kept_client_address_is_shown_only_for_such_an_export() -> None:
+    status = replace(snapshot(), services=(replace(WEB, keeps_client_address=True), DNS))
+    assert services_text(status).count("\n  keeps the client's address\n") == 1
+    assert [entry.get("KeepClientAddress") for entry in json.loads(services_json(status))] == [True, None]

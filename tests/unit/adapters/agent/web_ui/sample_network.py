@@ -254,7 +254,7 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
         "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
         "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
         "trouble": "one endpoint is unhealthy" if name == "index" else "", "network": "weave",
-        "advice": "", "caveats": [], "lost_hosts": [],
+        "advice": "", "caveats": [], "lost_hosts": [], "keeps_client_address": True,
     }  # fmt: skip
 
 
