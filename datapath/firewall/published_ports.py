@@ -113,7 +113,7 @@ def _read() -> _Content | None:
 def _script(wanted: tuple[Listener, ...], bridge: str) -> str:
     """Return the script that replaces the table in one transaction."""
     lines = [f"table {FAMILY} {TABLE}", f"delete table {FAMILY} {TABLE}", f"table {FAMILY} {TABLE} {{"]
-    lines += MAPS.declarations()
+    lines += (item.declaration for item in MAPS.maps().values())
     for chain, (kind, priority) in CHAINS.items():
         lines.append(f"chain {chain} {{ type {kind} hook {chain} priority {priority}; policy accept; }}")
     return "\n".join(
@@ -132,6 +132,6 @@ def _rules(bridge: str) -> Iterator[str]:
     for chain in ("prerouting", "output"):
         yield f"{add} {chain} {dnat_load_balancing.SKIP_NON_LOCAL}"
         yield f"{add} {chain} {loopback.SKIP_IPV6}"
-        yield from (f"{add} {chain} {rule}" for _, rule in MAPS.rules())
+        yield from (f"{add} {chain} {item.rule}" for item in MAPS.maps().values())
     yield f"{add} postrouting {loopback.masquerade_rule(bridge)}"
     yield from (f"{add} input {rule}" for rule in loopback.guard_rules(bridge))

@@ -98,9 +98,9 @@ def test_another_number_of_endpoints_replaces_the_rules_beside_the_sets_of_a_new
         return world.run("A", *nft_of("trixie"), "list", "table", "inet", "weave-services")
 
     world.weave("A", "service", "bind", "web", world.address("A.one"), world.address("B.two"))
-    eventually_equal(lambda: "mod 2 offset 4" in rules(), True)
+    eventually_equal(lambda: "mod 2 map" in rules(), True)
     export_service(world)
-    eventually_equal(lambda: "mod 2 offset 4" in rules(), False)
+    eventually_equal(lambda: "mod 2 map" in rules(), False)
 
 
 def test_older_nft_versions_can_list_a_ruleset_with_our_tables(world: World) -> None:

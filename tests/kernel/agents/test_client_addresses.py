@@ -177,7 +177,7 @@ def test_release_0_13_0_and_this_one_keep_each_others_balanced_connections(world
     servers = ("A.near", "B.far")
     with world.serve(servers[0], SERVER_PORT), world.serve(servers[1], SERVER_PORT):
         export(world, "--to", f"{world.address('A.near')}:{SERVER_PORT}")
-        for weave, rule in ((old_weave, "mod 16"), ("weave", "mod 2 offset 4")):
+        for weave, rule in ((old_weave, "mod 16"), ("weave", "mod 2 map")):
             world.wait_until_served_by(servers, "out", address, PORT)
             with world.open("out", address, PORT) as sock:
                 server = exchange(sock)

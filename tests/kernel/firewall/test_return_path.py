@@ -84,6 +84,15 @@ def export(world: World) -> Export:
     return export
 
 
+def test_ports_keep_the_option_when_another_number_of_endpoints_changes_the_rules(export: Export) -> None:
+    world = export.world
+    export.ensure()
+    world.set_listeners(*world.services.listeners, Listener("tcp", "", 90, ((ONE, PORT), (THREE, PORT))))
+    assert export.works()
+    world.a.restart()
+    assert world.services in world.a.observe()
+
+
 @pytest.mark.parametrize("routes", ["", DEFAULT_ROUTE], ids=["internal", "default-route"])
 def test_server_sees_the_client_once_it_has_a_return_path_and_other_ports_masquerade(
     export: Export, routes: str
