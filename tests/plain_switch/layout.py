@@ -164,8 +164,10 @@ class Via(StrEnum):
 
 SERVED = (*(name for name, end in ENDS.items() if MAIN in end.subnets and end.kind != Kind.HOST), FLOATING, OUTSIDE)
 """The targets of services."""
-EXPORTS = {"a1": 8101, "c1": 8102, OUTSIDE: 8103}
+EXPORTS = {"a1": 8101, "c1": 8102, OUTSIDE: 8103, "c2": 8104}
 """The port on the exposed hosts that leads to each of these ends."""
+KEEPS_CLIENTS = "c2"
+"""The target of the export with `--keep-client-address`, which is IPv4 only. Its gateway is not that of the outside."""
 _SERVICE_BLOCKS = {Via.SERVICE: 1, Via.OTHER_SERVICE: 2, Via.EMPTY_SERVICE: 3}
 
 

@@ -14,8 +14,14 @@ from tests.plain_switch.layout import (
     HOSTS,
     INTERFACE,
     JOINER,
+    KEEPS_CLIENTS,
     LAN_BRIDGE,
     LAN_HOST,
+    OUTSIDE,
+    PORTS,
+    UNDERLAY,
+    Port,
+    address_of,
     cidrs_of,
     original_mac,
 )
@@ -24,6 +30,8 @@ from tests.plain_switch.steps import Change, Join, Policy
 
 CORE = "core"
 """The bridge that stands for the overlay."""
+REPLY_TABLE = 100
+"""Behind a plain router's DNAT, a server must send its replies to that router."""
 HOST_SYSCTLS = {
     **bridge_netfilter(is_on=True),
     **{f"ipv4/conf/{scope}/send_redirects": 0 for scope in ("all", "default")},
@@ -56,6 +64,12 @@ class Twin(Network):
             self[host].sysctl(FORWARDING)
             self[host].ip(*(f"addr add {cidr} dev {BRIDGE}" for cidr in cidrs_of(host)))
             self[host].nft(twin_rules.gateway_tables())
+        self[KEEPS_CLIENTS].ip(f"rule add to {UNDERLAY.cidr(4)} sport {PORTS[Port.SERVER][0]} table {REPLY_TABLE}")
+
+    def configure(self, name: str) -> None:
+        super().configure(name)
+        if name == KEEPS_CLIENTS:
+            self[name].ip(f"route replace default via {address_of(ENDS[OUTSIDE].gateway, 4)} table {REPLY_TABLE}")
 
     def attach(self, container: str, mac: str) -> None:
         self.add_port(ENDS[container].host, container, mac=mac)

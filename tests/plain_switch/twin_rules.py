@@ -16,6 +16,7 @@ from tests.plain_switch.layout import (
     EXPORTS,
     FOUNDERS,
     GUESTS,
+    KEEPS_CLIENTS,
     MAIN,
     SECOND,
     SERVED,
@@ -88,8 +89,9 @@ def _gateway_table(version: int) -> str:
     exports = lines(
         f"meta l4proto {{ tcp, udp }} th dport {port} dnat to {server_socket(address_of(name, version))}"
         for name, port in EXPORTS.items()
+        if version == 4 or name != KEEPS_CLIENTS
     )
-    mark_seen_as_host = f"ct mark set ct mark | {SEEN_AS_HOST}"
+    mark_seen_as_host, kept_port = f"ct mark set ct mark | {SEEN_AS_HOST}", EXPORTS[KEEPS_CLIENTS]
     return f"""
 table {ip} gateway {{
   chain exports {{
@@ -105,6 +107,7 @@ table {ip} gateway {{
   chain forward {{ type filter hook forward priority -10
     iifname "{UNDERLAY_INTERFACE}" oifname "{BRIDGE}" ct direction original {ip} daddr != {inside} drop
     ct direction reply accept
+    iifname "{UNDERLAY_INTERFACE}" ct status dnat meta l4proto {{ tcp, udp }} ct original proto-dst {kept_port} accept
     meta mark & {PASSING} != 0 accept
     {ip} daddr != {inside} accept
     {ip} saddr != {inside} {mark_seen_as_host}

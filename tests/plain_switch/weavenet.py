@@ -24,6 +24,7 @@ from tests.plain_switch.layout import (
     HOSTS,
     INTERFACE,
     JOINER,
+    KEEPS_CLIENTS,
     LAN_BRIDGE,
     LAN_HOST,
     MAIN,
@@ -105,8 +106,16 @@ class Weavenet(Network):
         self[LAN_HOST].nft(RECEIVE_BROADCASTS_ONCE)
         self._machines[LAN_HOST].weave("attach-bridge", LAN_BRIDGE)
         _in_parallel(self._export, EXPORTS)
-        for host in EXPOSED:
-            eventually(lambda host=host: self._serves_exports(host), f"the exports on {host}")
+        self._wait_for_exports()
+
+    def configure(self, name: str) -> None:
+        super().configure(name)
+        if name == KEEPS_CLIENTS:
+            # A link that goes down loses its routes, and the agent restores those of return paths within a second.
+            eventually(
+                lambda: self[name].ip("route show table all default").count(" via ") == len(EXPOSED), "return paths"
+            )
+            self._wait_for_exports()
 
     def attach(self, container: str, mac: str) -> None:
         end, path = ENDS[container], _path_of(container)
@@ -204,6 +213,8 @@ class Weavenet(Network):
     def _export(self, name: str) -> None:
         targets = [server_socket(address_of(name, version)) for version in VERSIONS]
         common = ("--check", "none", *(f"--on={host}" for host in EXPOSED))
+        if name == KEEPS_CLIENTS:
+            targets, common = targets[:1], (*common, "--keep-client-address")
         for protocol, suffix in PROTOCOLS.items():
             service, own_port = f"{name}-{protocol}", f"{EXPORTS[name]}{suffix}"
             if name == OUTSIDE:
@@ -212,10 +223,15 @@ class Weavenet(Network):
                 args = ("export", service, own_port, *(f"--to={target}" for target in targets))
             self._machines["a"].weave("service", *args, *common)
 
+    def _wait_for_exports(self) -> None:
+        for host in EXPOSED:
+            eventually(lambda host=host: self._serves_exports(host), f"the exports on {host}")
+
     def _serves_exports(self, host: str) -> bool:
         # An import has an endpoint on each host that serves it.
         endpoints = sum(len(EXPOSED) if name == OUTSIDE else 1 for name in EXPORTS) * len(VERSIONS) * len(PROTOCOLS)
-        return self._machines[host].get("/status/services").count(": healthy") == endpoints
+        # The export that keeps its clients' addresses has no IPv6 endpoints.
+        return self._machines[host].get("/status/services").count(": healthy") == endpoints - len(PROTOCOLS)
 
     def _wait_for_policies(self, host: str, specs: list[object]) -> None:
         def has_policies() -> bool:
