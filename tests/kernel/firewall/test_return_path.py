@@ -171,6 +171,27 @@ def test_path_that_cannot_work_is_reported(export: Export) -> None:
     assert result.why.startswith("cannot inspect the container's network")
 
 
+def test_udp_client_is_forgotten_when_it_arrives_another_way(export: Export) -> None:
+    world = export.world
+    export.ensure()
+    with world.open(world.out, world.ingress_ip, KEEPING, "udp") as sock:
+        exchange(sock)
+        _, port = sock.getsockname()
+    assert f" . {port} . " in export.run(f"nft list set {export.table} clients")
+    export.run(f"ip addr add {world.client} dev lo")
+    with run_in(export.container.path, lambda: socket.socket(type=socket.SOCK_DGRAM)) as sock:
+        sock.bind((world.client, port))
+        sock.sendto(b"who?\n", (SERVER, PORT))
+    export.run(f"ip addr delete {world.client}/32 dev lo")
+    assert f" . {port} . " not in export.run(f"nft list set {export.table} clients")
+
+
+def test_masqueraded_udp_clients_take_no_room_in_the_set(export: Export) -> None:
+    export.ensure()
+    assert export.sources(MASQUERADING) == [GATEWAY] * 2
+    assert "elements" not in export.run(f"nft list set {export.table} clients")
+
+
 def test_full_set_drops_new_udp_clients_and_keeps_known_ones(export: Export) -> None:
     world = export.world
     export.run(DEFAULT_ROUTE)

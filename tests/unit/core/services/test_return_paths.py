@@ -7,18 +7,23 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from core.events import DetachRequested, ServiceBind, ServiceRemove, ServiceSet
-from core.facts.keys import attachment_key, endpoint_key, service_key
+from core.containers.description import READY, Description, Endpoint
+from core.events import AttachRequested, ContainerInspected, DetachRequested, ServiceBind, ServiceRemove, ServiceSet
+from core.facts.keys import attachment_key, endpoint_key, peer_key, service_key
 from core.facts.record_register import value_of
-from core.facts.types import AttachmentRecord, EndpointRecord, ServiceRecord, parse, put
+from core.facts.types import AttachmentRecord, EndpointRecord, PeerRecord, ServiceRecord, parse, put
 from core.kernel.nat_objects import Listener
 from core.kernel.plan import EXPOSED
+from core.protocol.messages import Deltas
 from core.services.health_checks import ReturnPath
 from core.services.registry import is_valid_service
 from core.services.return_paths import EXPORTING_HOSTS_MAX, working_paths
 from core.types import address_of
+from crdt.fact import Change, Origin
+from crdt.stream import Stream
 from tests.unit.core.playbook import LOW, ME
 from tests.unit.core.services.service_host import Host, delta_of, export
+from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 WEB, NEXT = "10.32.0.7", "10.32.0.8"
 SITE = replace(export("site", "80", f"{WEB}:80"), keeps_client_address=True)
@@ -109,14 +114,64 @@ def test_endpoint_on_an_unreachable_host_is_no_last_resort() -> None:
 
 def test_each_exporting_host_with_an_address_in_the_subnet_gets_a_path() -> None:
     def peers_with(cidr: str) -> list[str]:
-        exposed = AttachmentRecord(LOW, (cidr,), "/proc/self/ns/net", False, "expose", 0)
-        facts = put(service_key("site"), replace(RECORD, hosts=(LOW, ME))), put(attachment_key(*EXPOSED), exposed)
+        facts = put(service_key("site"), replace(RECORD, hosts=(LOW, ME))), exposed_at(cidr)
         host = Host(delta_of(LOW, *facts))
         host.attach("web", f"{WEB}/24")
         return [path.peer for path in host.paths]
 
     assert peers_with("10.32.0.200/24") == [LOW, ME]
     assert peers_with("10.33.0.200/24") == [ME]
+
+
+def exposed_at(cidr: str) -> Change:
+    return put(attachment_key(*EXPOSED), AttachmentRecord(LOW, (cidr,), "/proc/self/ns/net", False, "expose", 0))
+
+
+def test_path_appears_when_the_exporting_host_gets_its_address() -> None:
+    before = Stream.empty(Origin(LOW, 1)).append([put(service_key("site"), replace(RECORD, hosts=(LOW,)))])
+    host = Host(before.delta(0))
+    host.process(host.book.session(1, LOW))
+    host.attach("web", f"{WEB}/24")
+    assert host.paths == ()
+    host.process(host.book.hears(1, Deltas((before.append([exposed_at("10.32.0.200/24")]).delta(before.head.seq),))))
+    assert [path.gateway for path in host.paths] == ["10.32.0.200"]
+
+
+def test_path_of_a_plugins_container_waits_until_docker_reports_its_namespace() -> None:
+    host, endpoint = Host(), Endpoint("weave", "endpoint:e1", f"{WEB}/24", is_ours=True)
+    host.healthy[f"{WEB}:80"] = (WEB,)
+    host.send_request(lambda request: AttachRequested(request, endpoint.holder, "ethwe", "", (endpoint.cidr,), True))
+    host.run_command(SITE)
+    for netns in ("", "/run/docker/netns/1"):
+        description = Description("c1", "web", READY, is_member=True, endpoints=(replace(endpoint, netns=netns),))
+        host.process(host.book.happens(ContainerInspected(description)))
+        assert [path.netns for path in host.paths] == ([netns] if netns else [])
+        assert ("Docker has not reported" in host.services()[0].problem) == (not netns)
+
+
+def hosts_with(*return_paths: str) -> Hosts:
+    """Return a network in which ann and cat export an endpoint on bob."""
+    hosts = Hosts()
+    endpoint = EndpointRecord("site", f"{WEB}:80", address_of(WEB), 24, 80, 0, "", return_paths, "web 5")
+    hosts.publish(ANN, put(service_key("site"), replace(RECORD, hosts=(ANN, CAT))), exposed_at("10.32.0.1/24"))
+    hosts.publish(BOB, put(endpoint_key("site", f"{WEB}:80", address_of(WEB), 80), endpoint))
+    return hosts
+
+
+def test_path_counts_only_for_its_host_and_that_hosts_current_address() -> None:
+    [service] = hosts_with(f"{ANN} 10.32.0.1").past().services()
+    assert service.answering == 1
+    assert service.problem == f"{WEB} has no return path through cat: cat has no address in 10.32.0.0/24"
+    [service] = hosts_with(f"{ANN} 10.32.0.2").past().services()
+    assert service.answering == 0
+    assert service.problem.endswith("run 'weave service ls' on bob to see why")
+
+
+def test_exporting_host_on_0_13_0_is_named() -> None:
+    hosts = hosts_with(f"{ANN} 10.32.0.1")
+    hosts.publish(ANN, put(peer_key(), PeerRecord("ann", "0.14.0", 6783, 0)))
+    hosts.publish(CAT, put(peer_key(), PeerRecord("cat", "0.13.0", 6783, 0)))
+    assert hosts.past().services()[0].problem == "--keep-client-address needs version 0.14.0 or later: upgrade cat"
 
 
 def test_ipv6_endpoint_and_the_hosts_own_address_get_no_path_and_a_reason() -> None:

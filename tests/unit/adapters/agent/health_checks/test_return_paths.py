@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
@@ -23,6 +24,8 @@ class Harness:
         self.visits: list[tuple[ReturnPath, ...]] = []
         self.results: list[ReturnPathResult] = []
         self.why = ""
+        self.may_finish = threading.Event()
+        self.may_finish.set()
         self.checker = ReturnPathChecker(lambda event: self.results.extend(event.results), self._visit, pause_s)
 
     def ensure(self, *paths: ReturnPath) -> None:
@@ -38,6 +41,7 @@ class Harness:
 
     def _visit(self, netns: str, paths: Sequence[ReturnPath]) -> list[ReturnPathResult]:
         self.visits.append(tuple(paths))
+        self.may_finish.wait(TIMEOUT_S)
         if self.why == "crash" and netns == OTHER.netns:
             raise ValueError(netns)
         return [ReturnPathResult(path, self.why) for path in paths]
@@ -84,5 +88,17 @@ def test_unexpected_error_fails_the_paths_of_that_container_and_others_are_still
         harness.why = "crash"
         harness.ensure(OTHER, TCP)
         assert await harness.after_visits(4) == [ReturnPathResult(OTHER, UNEXPECTED), ReturnPathResult(TCP, "crash")]
+
+    run(scenario)
+
+
+def test_result_of_a_path_that_was_dropped_during_its_visit_is_not_reported() -> None:
+    async def scenario(harness: Harness) -> None:
+        harness.may_finish.clear()
+        harness.ensure(TCP, UDP)
+        await harness.after_visits(1)
+        harness.ensure(UDP)
+        harness.may_finish.set()
+        assert await harness.after_visits(2) == [ReturnPathResult(UDP, "")]
 
     run(scenario)
