@@ -13,7 +13,7 @@ import pytest
 from tests.docs.example_runner import DOCS
 from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import examples
-from tests.docs.home_network import ADDRESSES, SERVER, HomeNetwork, home_network
+from tests.docs.home_network import ACME, ADDRESSES, SERVER, HomeNetwork, home_network
 from tests.docs.tutorial_reader import follow
 from tests.support import debian_root
 from tests.support.applications import applications_image
@@ -84,7 +84,7 @@ def test_recipes_work_from_behind_a_nat_through_a_move_and_reboots(network: Home
 
 
 def _check_players(network: HomeNetwork, game_host: str) -> None:
-    """Check that each player gets its own response, and that the game sees the server's overlay address."""
+    """Check that each player gets its own response, and that the game sees the address of the players' router."""
 
     responses: list[list[str]] = []
 
@@ -96,8 +96,7 @@ def _check_players(network: HomeNetwork, game_host: str) -> None:
 
     eventually(play, f"a response from {game_host} for each player")
     server = network.hosts[SERVER]
-    [client] = {client for _, client, _ in responses}
-    assert f" {client}/22 " in server("ip", "-4", "-o", "addr", "show", "dev", "weave")
+    assert {client for _, client, _ in responses} == {ACME}
     connections = server("weave", "status", "connections").splitlines()
     assert any(f"({game_host})" in line and "encrypted" in line and "sleeve" in line for line in connections)
 
