@@ -190,6 +190,7 @@ class _Connection:
 
     def _verdict(self, path: Path) -> tuple[bool, list[str]]:
         """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
+        path = replace(path, source=self._with_routes(path.source), target=self._with_routes(path.target))
         if self._snapshot.policy.tables.policies:
             return PolicyChecks(self._snapshot, self._containers, path, self._port).explain(self._resolvers)
         source = path.source
@@ -198,6 +199,13 @@ class _Connection:
             [f"{source.name} sends it through {network_text(network)}, where policies do not apply"] if network else []
         )
         return True, ["allowed: there is no network policy", *route]
+
+    def _with_routes(self, container: KnownContainer) -> KnownContainer:
+        """Give a sidecar the record of its network namespace's owner, which has the other interfaces."""
+        owner = next((self._owners.get(cidr.address, container) for cidr in container.interfaces), container)
+        return (
+            replace(container, record=owner.record) if container.record and not container.record.holders else container
+        )
 
     def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
         """Yield what can still be wrong with an allowed connection."""

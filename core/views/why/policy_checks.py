@@ -116,13 +116,13 @@ class PolicyChecks:
         if is_own and (published := self._published_at(host, destination)):
             # The host translates the destination before the egress rules see it.
             translated = _address_on(published[0], _publishing_network(published[0])) or USUAL_BRIDGE_ADDRESS
-            leave = self._own(self._source, translated, self._port._replace(number=published[1].port), is_into=False)
+            leave = self._egress(translated, self._port._replace(number=published[1].port))
             return leave + self._enter_published(*published, [PROXY_ADDRESS])
         if is_own:
             return Verdict(lines=("a container always reaches its own host, except for services and published ports",))
         if (arrival := self._arrive_at(host, destination)) is None:
             return None
-        return self._own(self._source, destination, self._port, is_into=False) + arrival
+        return self._egress(destination, self._port) + arrival
 
     # Steps.
 
@@ -131,7 +131,7 @@ class PolicyChecks:
         source, route = self._source, f"{self._source.name} sends it through {network_text(network)}"
         if destination is None or not self._is_covered(source, network, is_into=False):
             return Verdict(lines=(f"{route}, where policies do not apply", *self._remedy(source, is_into=False)))
-        verdict = Verdict(lines=(route,)) + self._own(source, destination, self._port, is_into=False)
+        verdict = Verdict(lines=(route,)) + self._egress(destination, self._port)
         if verdict.is_allowed or self._port.number != DNS_PORT or self._port.text.endswith("sctp"):
             return verdict
         if destination in resolvers:
@@ -161,8 +161,9 @@ class PolicyChecks:
             # Its host masquerades it.
             clients = [it for it in addresses_of(self._context.facts, sender) if is_v4(it) == is_v4(destination)]
         if (service := self._service_at(host)) and service.kind != IMPORT:
+            is_kept = service.keeps_client_address and sender != host and not is_on_overlay
             is_hosts_own = sender == host and not self._is_container
-            return self._enter_endpoints(service, host, is_hosts_own=is_hosts_own)
+            return self._enter_endpoints(service, host, clients if is_kept else (), is_hosts_own=is_hosts_own)
         if (published := self._published_at(host, destination)) is None:
             return None
         is_hidden = is_on_overlay or is_loopback(destination)
@@ -190,19 +191,20 @@ class PolicyChecks:
             verdicts.append(verdict)
         return _of_endpoints(verdicts)
 
-    def _enter_endpoints(self, service: ServiceStatus, host: PeerName, *, is_hosts_own: bool) -> Verdict:
-        """A host forwards the connection to the endpoints of an export, from its own address."""
+    def _enter_endpoints(
+        self, service: ServiceStatus, host: PeerName, kept: Sequence[Address], *, is_hosts_own: bool
+    ) -> Verdict:
+        """A host forwards the connection to an export's endpoints, from any of the `kept` addresses or else its own."""
         verdicts = []
         for endpoint in service.endpoints[:ENDPOINTS_MAX]:
             verdict = Verdict(lines=(self._forwarding_text(service, endpoint.address, endpoint.port),))
-            gateways = (it for it in self._overlay_addresses(host) if is_v4(it) == is_v4(endpoint.address))
-            client = min(gateways, key=lambda gateway: gateway ^ endpoint.address, default=None)
-            if client is not None and not (is_hosts_own and endpoint.peer == host):
-                port = self._port._replace(number=endpoint.port)
-                is_allowed, lines = own_verdict(
-                    self._context, self._policy, (endpoint.address, client, port), is_into=True
+            gateways = [it for it in self._overlay_addresses(host) if is_v4(it) == is_v4(endpoint.address)]
+            # The one in the endpoint's subnet shares the longest prefix with it.
+            gateways.sort(key=lambda gateway: gateway ^ endpoint.address)
+            if not (is_hosts_own and endpoint.peer == host):
+                verdict += self._admit(
+                    endpoint.address, kept or gateways[:1], self._port._replace(number=endpoint.port)
                 )
-                verdict += Verdict(is_allowed, (f"it arrives from {address_text(client)}", *lines))
             verdicts.append(verdict)
         return _of_endpoints(verdicts)
 
@@ -217,26 +219,30 @@ class PolicyChecks:
         if not self._is_covered(target, network, is_into=True):
             route = f"{target.name} receives it on {network_text(network)}, where policies do not apply"
             return Verdict(lines=(route, *self._remedy(target, is_into=True)))
-        verdicts = [
-            Verdict(lines=(PROXY_NOTE,) if client == PROXY_ADDRESS else ())
-            + self._own(target, client, port, is_into=True)
-            for client in clients
-            if client is not None
-        ]
-        best = max(verdicts, key=lambda verdict: verdict.is_allowed, default=Verdict())
-        if any(verdict.is_allowed != best.is_allowed for verdict in verdicts):
-            others = " or ".join(address_text(client) for client in clients if client is not None)
-            best += Verdict(
-                lines=(f"it arrives from {others}, depending on routes and Docker's settings; not all are allowed",)
-            )
-        return best
+        own = next(iter(target.interfaces), None)
+        known = [client for client in clients if client is not None]
+        return Verdict() if own is None else self._admit(own.address, known, port)
 
-    def _own(self, container: KnownContainer, other: Address, port: Port, *, is_into: bool) -> Verdict:
-        """Evaluate the policies of one container."""
-        if not container.peer or not container.interfaces:
+    def _admit(self, server: Address, clients: Sequence[Address], port: Port) -> Verdict:
+        """Evaluate the ingress policies of a container for a client that has one of several addresses."""
+        verdicts = []
+        for client in clients:
+            is_allowed, lines = own_verdict(self._context, self._policy, (server, client, port), is_into=True)
+            arrival = PROXY_NOTE if client == PROXY_ADDRESS else f"it arrives from {address_text(client)}"
+            verdicts.append(Verdict(is_allowed, (arrival, *lines)))
+        best = max(verdicts, key=lambda verdict: verdict.is_allowed, default=Verdict())
+        if all(verdict.is_allowed == best.is_allowed for verdict in verdicts):
+            return best
+        choices = " or ".join(map(address_text, clients))
+        doubt = f"depending on routes and Docker's settings, it arrives from {choices}; not all are allowed"
+        return best + Verdict(lines=(doubt,))
+
+    def _egress(self, destination: Address, port: Port) -> Verdict:
+        """Evaluate the source's egress policies."""
+        own = next(iter(self._source.interfaces), None)
+        if own is None or not self._is_container:
             return Verdict()
-        flow = (next(iter(container.interfaces)).address, other, port)
-        is_allowed, lines = own_verdict(self._context, self._policy, flow, is_into=is_into)
+        is_allowed, lines = own_verdict(self._context, self._policy, (own.address, destination, port), is_into=False)
         return Verdict(is_allowed, tuple(lines))
 
     # Lookups.

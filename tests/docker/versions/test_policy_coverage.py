@@ -160,7 +160,8 @@ def test_interface_that_is_no_veth_pair_is_reported(lab: PolicyLab) -> None:
         "-dmacvlan",
         "-oparent=eth1",
         "--subnet=198.18.10.0/24",
-        "--ip-range=198.18.10.128/25", "--gateway=198.18.10.1",
+        "--ip-range=198.18.10.128/25",
+        "--gateway=198.18.10.1",
         "lan",
     )
     container = lab.run(host, "camera", "--net=lan", "-lapp=x")

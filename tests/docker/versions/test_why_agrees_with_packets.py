@@ -41,12 +41,24 @@ from tests.support.docker_host import DockerHost, eventually
 
 ROUNDS, THREADS = 8, 48
 GROUP, GROUP_PORT = "239.255.0.1", 82
-PUBLISHED, PROXIED_PUBLISHED, NEAR_EXPORT, FAR_EXPORT, IMPORT = 8001, 8002, 8003, 8004, 8005
+PUBLISHED, PROXIED_PUBLISHED, NEAR_EXPORT, FAR_EXPORT, IMPORT, KEEPING_EXPORT = range(8001, 8007)
 BLOCKS = (
     *(f"{API}/32", "198.19.0.0/24", "198.18.9.0/30", f"{ADDRESSES[0]}/32", "198.18.10.0/24", "172.16.0.0/12"),
     *("127.0.0.1/32", "10.32.0.0/12", "224.0.0.0/4", "0.0.0.0/0", "::/0", "fd00:10:32::/64"),
 )
-KINDS = ("container", "IPv6", "host", "outside", "neighbour", "published", "named", "export", "import", "multicast")
+KINDS = (
+    "container",
+    "IPv6",
+    "host",
+    "outside",
+    "neighbour",
+    "published",
+    "named",
+    "export",
+    "kept",
+    "import",
+    "multicast",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,8 +147,9 @@ def start_containers(lab: PolicyLab) -> list[Client]:
         "--on=all",
         f"--to={overlay_addresses(far)['remote'][0]}:{PORT}",
     )
+    near("weave", "service", "export", "keeping", str(KEEPING_EXPORT), f"--to=beside:{PORT}", "--keep-client-address")
     near("weave", "service", "import", "api", f"{API}:{PORT}", f"--port={IMPORT}")
-    eventually(lambda: all(host("weave", "service", "ls").count(": healthy") == 3 for host in lab.hosts))
+    eventually(lambda: all(host("weave", "service", "ls").count(": healthy") == 4 for host in lab.hosts))
     return [Client(name, namespace) for name, namespace in namespaces.items()]
 
 
@@ -180,6 +193,7 @@ def candidates(lab: PolicyLab, containers: Sequence[Client]) -> Iterator[Connect
         for address in addresses:
             yield Connection("host", client, address, PORT)
             yield from (Connection("export", client, address, port) for port in (NEAR_EXPORT, FAR_EXPORT))
+            yield Connection("kept", client, address, KEEPING_EXPORT)
             if client not in hosts or address in ADDRESSES:
                 yield from (Connection("published", client, address, port) for port in (PUBLISHED, PROXIED_PUBLISHED))
     yield Connection("published", outside, HOSTS[0], PUBLISHED, "udp")

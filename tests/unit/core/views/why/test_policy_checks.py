@@ -96,3 +96,9 @@ def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
 
     asked = ((RESOLVER, "53/udp"), (RESOLVER, "53"), (RESOLVER, "53/sctp"), (RESOLVER, "54"), (LAN, "53/udp"))
     assert [verdict(*item) for item in asked] == ["allowed", "allowed", "denied", "denied", "denied"]
+
+
+def test_sidecar_takes_the_routes_of_its_owner() -> None:
+    host = host_with(policy("all", RULES))
+    host.describe("sidecar", network_owner="web")
+    assert host.command(PolicyExplain("name-sidecar", LAN, "443")).startswith("allowed")
