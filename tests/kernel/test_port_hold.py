@@ -106,6 +106,19 @@ def test_pair_that_has_not_been_moved_yet_stays_closed(host: BridgedHost) -> Non
     assert_sends(starting, host, GATEWAY, arrives=False)
 
 
+def test_pair_with_both_ends_on_the_host_stays_open(host: BridgedHost) -> None:
+    starting, neighbour = host.container(is_bridged=False), host.container()
+    ip(
+        host,
+        "link add vethlocal master docker0 up type veth peer name local",
+        "addr add 192.0.2.1/24 dev local",
+        "link set local up",
+    )
+    ip(neighbour, "addr add 192.0.2.2/24 dev eth0")
+    host.run(lambda: PortHold().update([start_of(starting)]))
+    assert_sends(host, neighbour, "192.0.2.2", arrives=True)
+
+
 def test_deleted_table_is_restored(host: BridgedHost) -> None:
     starts, hold = [start_of(host.container())], PortHold()
     for _ in range(2):

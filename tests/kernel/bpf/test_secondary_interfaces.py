@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import socket
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -15,17 +17,21 @@ from core.kernel.policy_objects import (
     BlockClass,
     ClassId,
     Coverage,
+    DropReason,
     PolicyChange,
     PolicyPort,
     PolicyRule,
     SetId,
 )
 from core.kernel.scope import Part
+from datapath.bpf.secondary_interfaces import SecondaryInterfaces
 from datapath.monitor import Monitor
 from sim.world.kernel import FakeKernel
 from tests.kernel.bridged_container import (
+    ARRIVED_S,
     DENY_ALL,
     GATEWAY,
+    LOST_S,
     ONLY_PORT,
     OTHER_PORT,
     PORT,
@@ -172,6 +178,80 @@ def test_another_interface_of_the_container_takes_over(host: BridgedHost) -> Non
     ip(host, f"link delete {second.host_ifname}")
     host.observe()
     assert not has_programs(container)
+
+
+def test_client_with_an_address_of_the_overlay_cannot_open_a_known_connection_again(host: BridgedHost) -> None:
+    container, neighbour = host.container(), host.container()
+    rule = PolicyRule(SetId(30), ClassId(30), 0, 0, 0, is_allowed=True)
+    host.create(PolicyChange((rule, AddressClass(neighbour.address, ClassId(30))), ()))
+    container.enforce(SetId(30), NO_SET, egress=False)
+
+    def connect(client: Container, port: int, server: tuple[str, int]) -> int:
+        with client.run(socket.socket) as sock:
+            sock.bind((client.address, port))
+            sock.settimeout(LOST_S if client is neighbour else ARRIVED_S)
+            return sock.connect_ex(server)
+
+    assert connect(container, 5000, (neighbour.address, 6000)) == errno.ECONNREFUSED
+    assert connect(neighbour, 6000, (container.address, 5000)) == errno.EAGAIN
+
+
+def test_vlan_tag_does_not_hide_a_packet(host: BridgedHost) -> None:
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL)
+    with container.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW)) as sock:
+        # The veth pair reports the drop to nobody, so the log shows it.
+        sock.sendto(bytes.fromhex("ffffffffffff 020000000099 8100 0005 0800") + bytes(50), ("eth0", 0))
+    eventually(lambda: DropReason.NOT_IP in [drop.reason for drop in host.run(host.driver.policy_drops)])
+
+
+def test_bridges_ipv6_address_counts_as_localhost_too(host: BridgedHost) -> None:
+    ip(host, "addr add fd00:17::1/64 dev docker0 nodad")
+    container = host.container()
+    ip(container, "addr add fd00:17::2/64 dev eth0 nodad")
+    container.enforce(DENY_ALL, NO_SET, egress=False)
+    with host.run(lambda: socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)) as sock:
+        sock.sendto(b"x", ("fd00:17::2", 666))
+    eventually(lambda: ("127.0.0.1", 666) in [(drop.source, drop.port) for drop in host.run(host.driver.policy_drops)])
+
+
+def test_broadcast_frame_is_no_reply(host: BridgedHost) -> None:
+    container, neighbour = host.container(), host.container()
+    container.enforce(DENY_ALL, NO_SET, egress=False)
+    ip(neighbour, f"neigh replace {container.address} lladdr ff:ff:ff:ff:ff:ff dev eth0")
+    with bound(container, container.address) as own, bound(neighbour, neighbour.address, PORT) as other:
+        own.sendto(b"x", other.getsockname())
+        assert receives(other, is_expected=True)
+        other.sendto(b"x", own.getsockname())
+        assert not receives(own, is_expected=False)
+
+
+def test_connection_that_passes_while_the_coverage_grows_is_evaluated_again(
+    host: BridgedHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL, egress=False)
+    secondaries = host.driver._programs.secondaries
+    with bound(container, container.address) as own, bound(host, GATEWAY, PORT) as other:
+
+        def send_first(primary: int, coverage: Coverage) -> None:
+            own.sendto(b"x", other.getsockname())
+            assert receives(other, is_expected=True)
+            SecondaryInterfaces.set(secondaries, primary, coverage)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(secondaries, "set", send_first)
+            container.enforce(DENY_ALL, DENY_ALL)
+        own.sendto(b"x", other.getsockname())
+        assert not receives(other, is_expected=False)
+
+
+def test_container_keeps_the_dns_servers_of_its_start(host: BridgedHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    container, secondaries = host.container(), host.driver._programs.secondaries
+    for servers in ((GATEWAY,), ()):
+        monkeypatch.setattr(secondaries, "_resolvers", lambda servers=servers: servers)
+        container.enforce(DENY_ALL, DENY_ALL)
+        assert_sends(container, host, GATEWAY, port=53, arrives=True)
 
 
 def test_next_agent_inherits_the_coverage_and_reset_removes_it(host: BridgedHost) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.shared.dns import resolv_conf
 from adapters.shared.dns.resolv_conf import CHECK_MS, LOCAL, SERVERS_MAX, ResolvConf, servers_of
 
 
@@ -72,3 +73,14 @@ def test_deleted_file_keeps_its_servers_and_an_empty_list_means_localhost(tmp_pa
 
 def test_dev_null_as_resolv_conf_yields_no_upstream_servers() -> None:
     assert ResolvConf(os.devnull).servers(0, ()) == ()
+
+
+def test_docker_containers_query_the_servers_that_are_not_on_loopback(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "stub").write_text("nameserver 127.0.0.53\nnameserver 192.0.2.1\n")
+    (tmp_path / "resolved").write_text("nameserver 192.0.2.1\nnameserver fe80::1%eth0\n")
+    monkeypatch.setattr(
+        resolv_conf, "DOCKERS_FILES", [str(tmp_path / name) for name in ("stub", "resolved", "missing")]
+    )
+    assert resolv_conf.servers_of_docker() == ("192.0.2.1", "fe80::1")

@@ -221,3 +221,16 @@ def test_only_the_category_of_a_start_error_is_described(error: str, category: s
 def test_only_a_container_with_its_own_interfaces_has_its_own_network(mode: str) -> None:
     description = DESCRIBER.describe(container(more={"HostConfig": {"NetworkMode": mode}}), {})
     assert description.has_own_network == (mode == "shop_default")
+
+
+def test_only_bridges_can_be_covered_and_published_ports_are_described() -> None:
+    networks = {"lan": Network("lan"), "private": Network("private", is_bridge=True)}
+    ports = {"80/tcp": [{"HostIp": "127.0.0.1", "HostPort": "8080"}], "81/tcp": None}
+    settings = {"Networks": dict.fromkeys(("bridge", *networks), BRIDGE), "Ports": ports}
+    described = DESCRIBER.describe(container(more={"NetworkSettings": settings}), networks)
+    assert {item.network: item.is_bridge for item in described.endpoints} == {
+        "bridge": True,
+        "lan": False,
+        "private": True,
+    }
+    assert described.published == ("127.0.0.1 8080 80/tcp",)

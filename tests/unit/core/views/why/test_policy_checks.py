@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
+from core.attach.exposure import HOST_NETNS
 from core.containers.description import Endpoint
-from core.events import PolicyExplain, PolicySet
+from core.events import AttachRequested, PolicyExplain, PolicySet
 from core.facts.keys import underlay_key
 from core.facts.types import UnderlayRecord
+from core.kernel.plan import EXPOSED
+from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant
 from core.views.why.connection import explain_connection
 from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.playbook import ME
 from tests.unit.core.policy.policy_host import annotated, policy
 
 HOST, LAN, API, RESOLVER = "192.168.1.2", "192.168.1.9", "198.51.100.7", "192.168.1.1"
@@ -102,3 +108,26 @@ def test_sidecar_takes_the_routes_of_its_owner() -> None:
     host = host_with(policy("all", RULES))
     host.describe("sidecar", network_owner="web")
     assert host.command(PolicyExplain("name-sidecar", LAN, "443")).startswith("allowed")
+
+
+@pytest.mark.parametrize(
+    ("client", "is_kept", "ports", "verdict", "detail"),
+    [
+        (LAN, True, (80,), "allowed", f"it arrives from {LAN}"),
+        (API, True, (80,), "denied", f"it arrives from {API}"),
+        (LAN, False, (80,), "denied", "it arrives from 10.32."),
+        (API, False, (80, 81), "allowed", "connections to 1 of its 2 endpoints are denied"),
+    ],
+)
+def test_export_is_followed_to_its_endpoints(
+    client: str, is_kept: bool, ports: tuple[int, ...], verdict: str, detail: str
+) -> None:
+    host = host_with(policy("all", {**RULES, "ingress": [*RULES["ingress"], {"ports": [{"port": 81}]}]}))
+    host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (), False))
+    snapshot = host.replica.snapshot(Instant(0, 0))
+    (pod,) = snapshot.policy.tables.classes.workloads[ME, "pod"].addresses
+    endpoints = tuple(EndpointStatus(pod, port, ME, "") for port in ports)
+    export = ServiceStatus("web", "export", "tcp", 8080, (), (), "tcp", endpoints, "", 0, keeps_client_address=is_kept)
+    snapshot = replace(snapshot, reported=replace(snapshot.reported, services=(export,)))
+    text = explain_connection(snapshot, client, HOST, "8080").text
+    assert (text.partition(":")[0], detail in text) == (verdict, True), text

@@ -174,3 +174,14 @@ def test_requested_address_that_docker_has_ignored_is_reported_until_the_contain
         assert not host.watcher.problems()
 
     run(test)
+
+
+def test_endpoints_of_a_running_container_count_as_connected() -> None:
+    async def test() -> None:
+        host, connected = Host(), list[str]()
+        host.networks = {"shop": {"EndpointID": "e1"}}
+        host.watcher.on_connected = connected.append
+        await host.after("start")
+        assert connected == ["endpoint-e1"]
+
+    run(test)
