@@ -84,7 +84,11 @@ def test_add_or_remove_peers(shells: Shells) -> None:
 
 def test_separate_two_groups_and_undo_it(shells: Shells) -> None:
     _launch(shells, *HOSTS)
-    undo = re.search(r"weave connect [\w.:]+", shells["host3"].run("weave forget host1"))
+    output = shells["host3"].run("weave forget host1")
+    # The groups are ordered by their random peer names.
+    shown = PAGE.read_text("utf-8").replace("host1, host2", "host1, host2\n  host2, host1")
+    assert all(f"\n{line}\n" in shown for line in output.splitlines()), output
+    undo = re.search(r"weave connect [\w.:]+", output)
     assert undo is not None
     eventually_contains(lambda: shells["host2"].run("weave doctor || :"), "has separated this host from host3")
     _check_restart(shells, {"host1", "host2"}, {"host3"})
