@@ -1,1 +1,1 @@
-"""Attaches containers for runtimes other than Docker, through CNI and netavark."""
+"""Serves container runtimes: attaches containers through CNI and netavark, and watches Docker's."""
