@@ -21,14 +21,20 @@ DENY_ALL = SetId(7)
 """A policy set without rules, which denies all traffic."""
 TCP, UDP = 6, 17
 MORE_FRAGMENTS = 0x2000
+MACS = bytes.fromhex("020000000002 020000000009")
+"""The destination and source MAC address of a frame."""
 IPV4, IPV6 = b"\x08\x00", b"\x86\xdd"
 
 
-def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int, int, bytes]) -> int:
+def run(
+    programs: Programs, name: str, source: str, target: str, rest: tuple[int, int, bytes], *, macs: bytes = MACS
+) -> int:
     """Return a program's verdict on an IPv4 packet. `rest` is its protocol, fragment field and payload."""
     protocol, fragment, payload = rest
     header = struct.pack("!BBHHHBBH", 0x45, 0, 20 + len(payload), 1, fragment, 64, protocol, 0)
-    return _run_frame(programs, name, IPV4 + header + socket.inet_aton(source) + socket.inet_aton(target) + payload)
+    return _run_frame(
+        programs, name, macs + IPV4 + header + socket.inet_aton(source) + socket.inet_aton(target) + payload
+    )
 
 
 def run_ipv6(programs: Programs, name: str, source: str, target: str, rest: tuple[int, bytes]) -> int:
@@ -36,11 +42,10 @@ def run_ipv6(programs: Programs, name: str, source: str, target: str, rest: tupl
     next_header, payload = rest
     header = struct.pack("!IHBB", 6 << 28, len(payload), next_header, 64)
     addresses = b"".join(socket.inet_pton(socket.AF_INET6, address) for address in (source, target))
-    return _run_frame(programs, name, IPV6 + header + addresses + payload)
+    return _run_frame(programs, name, MACS + IPV6 + header + addresses + payload)
 
 
-def _run_frame(programs: Programs, name: str, after_macs: bytes) -> int:
-    frame = bytes.fromhex("020000000002020000000009") + after_macs
+def _run_frame(programs: Programs, name: str, frame: bytes) -> int:
     data = ctypes.create_string_buffer(frame, len(frame))
     attr = RUN.pack(programs.fds[name], 0, len(data), 0, ctypes.addressof(data), 0)
     request = ctypes.create_string_buffer(attr.ljust(80, b"\0"), 80)

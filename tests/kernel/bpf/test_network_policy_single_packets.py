@@ -16,6 +16,7 @@ from tests.kernel.bpf.single_packets import (
     DENY_ALL,
     DROPPED,
     LOOPBACK,
+    MACS,
     MORE_FRAGMENTS,
     OTHER,
     OWN,
@@ -103,3 +104,25 @@ def test_datagram_of_the_other_end_opens_a_connection_that_is_no_longer_allowed(
     assert run(programs, "to_container", OTHER, OWN, packet(6000, 5000)) == DROPPED
     assert run(programs, "from_container", OWN, OTHER, packet(5000, 6000)) == verdict
     assert run(programs, "to_container", OTHER, OWN, packet(6000, 5000)) == verdict
+
+
+def test_multicast_icmp_error_does_not_reach_an_isolated_container(programs: Programs) -> None:
+    error = (ICMP, 0, b"\x03\x04" + bytes(6) + b"\x45" + bytes(27))
+    assert run(programs, "to_container", OTHER, "239.255.0.1", error) == DROPPED
+    programs.policy.set_port(LOOPBACK, PortPolicy(NO_SET, DENY_ALL, (OWN,)))
+    assert run(programs, "to_container", OTHER, "239.255.0.1", error) == PASSES
+
+
+def test_forwarded_udp_replies_do_not_keep_their_connection_alive(programs: Programs) -> None:
+    client, flows = "192.168.9.9", programs._maps["flows"]
+    programs.policy.set_port(LOOPBACK, PortPolicy(DENY_ALL, NO_SET, (OWN,), may_forward=True))
+    assert run(programs, "from_container", client, OTHER, (UDP, 0, struct.pack("!HHHH", 999, 53, 8, 0))) == PASSES
+    key = syscall.map_next_key(flows, None, FLOW_KEY_SIZE)
+    verdicts = []
+    for _ in range(2):
+        # A connection expires after 180 idle seconds.
+        initiator, last_used, passed, zero = FLOW.unpack(syscall.map_lookup(flows, key, FLOW.size))
+        syscall.map_update(flows, key, FLOW.pack(initiator, (last_used - 100) % 2**32, passed, zero))
+        reply = (UDP, 0, struct.pack("!HHHH", 53, 999, 8, 0))
+        verdicts.append(run(programs, "to_container", OTHER, client, reply, macs=MACS[6:] + MACS[:6]))
+    assert verdicts == [PASSES, DROPPED]
