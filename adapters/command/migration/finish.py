@@ -19,6 +19,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.last_launch import last_settings
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
+from adapters.shared.weave_net.paths import GATEWAY_CONTAINER
 from core.membership.migration import OldPeer, remaining
 
 LARGE_MTU = f"""\
@@ -101,7 +102,8 @@ def _old_peers() -> tuple[OldPeer, ...]:
         try:
             report = gateway.api().report()
         except RouterError as error:
-            raise Failure(f"cannot tell which hosts remain: {error}; run 'docker start {gateway.NAME}'") from error
+            advice = f"run 'docker start {GATEWAY_CONTAINER}'"
+            raise Failure(f"cannot tell which hosts remain: {error}; {advice}") from error
         if report.peers:
             # A gateway that has restarted no longer knows the nicknames of unreachable hosts.
             nicknames = {peer.name: peer.nickname for peer in (saved.old.peers if saved is not None else ())}

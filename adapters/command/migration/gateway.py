@@ -9,10 +9,9 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-import time
 from collections.abc import Sequence
 
-from adapters.command.migration.host import POLL_S, docker, log, remove_container, wait_until_empty
+from adapters.command.migration.host import docker, log, remove_container, wait_until_empty
 from adapters.command.migration.router import Router, await_api
 from adapters.command.migration.state import data_directory
 from adapters.shared.command_line import Failure
@@ -21,13 +20,18 @@ from adapters.shared.last_launch import last_settings
 from adapters.shared.peer_address import parse_target
 from adapters.shared.weave_net.api import RouterApi
 from adapters.shared.weave_net.paths import GATEWAY_CONTAINER, gateway_socket, node_state_file
-from adapters.shared.weave_net.preflight import check_connections, check_same_ring, gateway_name, gateway_obstacle
+from adapters.shared.weave_net.preflight import (
+    check_connections,
+    divided_twice,
+    gateway_name,
+    gateway_obstacle,
+    ring_difference,
+)
 from adapters.shared.weave_net.report import GATEWAY_NICKNAME, OldReport
 from core.types import PORT_MAX
 
-NAME = GATEWAY_CONTAINER
 SUBNET = "169.254.67.80/30"
-"""Of that network. A subnet from Docker's pools could hide addresses that the host reaches by its default route."""
+"""Of its Docker network. One from Docker's pools could hide addresses that the host reaches by its default route."""
 MOUNT = "/gateway"
 PORT_OFFSET = 10
 """Masquerading keeps the source port. With the host's own, replies to the agent would be forwarded to the gateway."""
@@ -61,14 +65,20 @@ def start(router: Router, report: OldReport) -> None:
     log("Starting the migration gateway")
     directory = gateway_socket(data_directory()).parent
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    if not any(network["Name"] == NAME for network in docker("GET", "/networks")):
-        docker("POST", "/networks/create", {"Name": NAME, "IPAM": {"Config": [{"Subnet": SUBNET}]}})
-    host_config = {"NetworkMode": NAME, "Binds": [f"{directory}:{MOUNT}"], "RestartPolicy": {"Name": "always"}}
-    router.sibling(NAME, _arguments(report), host_config)
-    await_api(api(), NAME)
+    if not any(network["Name"] == GATEWAY_CONTAINER for network in docker("GET", "/networks")):
+        docker("POST", "/networks/create", {"Name": GATEWAY_CONTAINER, "IPAM": {"Config": [{"Subnet": SUBNET}]}})
+    host_config = {
+        "NetworkMode": GATEWAY_CONTAINER,
+        "Binds": [f"{directory}:{MOUNT}"],
+        "RestartPolicy": {"Name": "always"},
+    }
+    router.sibling(GATEWAY_CONTAINER, _arguments(report), host_config)
+    await_api(api(), GATEWAY_CONTAINER)
     if why := wait_until_empty(lambda: gateway_obstacle(api().report(), report), CONNECT_TIMEOUT_S):
-        raise Failure(f"{why}; see 'docker logs {NAME}', or begin on a host that can connect to all others")
-    _await_same_ring(router)
+        advice = f"see 'docker logs {GATEWAY_CONTAINER}', or begin on a host that can connect to all others"
+        raise Failure(f"{why}; {advice}")
+    if difference := wait_until_empty(lambda: _ring_obstacle(router), RING_TIMEOUT_S):
+        raise divided_twice(difference)
 
 
 def connect(addresses: Sequence[str]) -> None:
@@ -100,26 +110,18 @@ def remove() -> None:
     if is_here():
         # On a Kubernetes node the gateway is a pod, which `migrate.py` deletes.
         if not node_state_file(data_directory()).exists():
-            remove_container(NAME)
+            remove_container(GATEWAY_CONTAINER)
             with contextlib.suppress(Missing):
-                docker("DELETE", f"/networks/{NAME}")
+                docker("DELETE", f"/networks/{GATEWAY_CONTAINER}")
         shutil.rmtree(gateway_socket(data_directory()).parent)
 
 
-def _await_same_ring(router: Router) -> None:
-    """Wait until the gateway agrees with this host's router about who owns each range. Raises: Failure."""
-    until_s = time.monotonic() + RING_TIMEOUT_S
-    while True:
-        current, seen = router.api.report(), api().report()
-        check_connections(current)
-        check_connections(seen)
-        try:
-            check_same_ring(seen, current)
-            return
-        except Failure:
-            if time.monotonic() > until_s:
-                raise
-        time.sleep(POLL_S)
+def _ring_obstacle(router: Router) -> str:
+    """Return how the gateway and this host's router disagree about the ranges' owners. Raises: Failure."""
+    current, seen = router.api.report(), api().report()
+    check_connections(current)
+    check_connections(seen)
+    return ring_difference(seen, current)
 
 
 def _arguments(report: OldReport) -> list[str]:

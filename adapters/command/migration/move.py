@@ -38,6 +38,7 @@ from adapters.shared.last_launch import settings_of
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.weave_net.api import RouterError
+from adapters.shared.weave_net.paths import GATEWAY_CONTAINER
 from adapters.shared.weave_net.preflight import check_connections, check_first_host, first_host, gateway_name
 from adapters.shared.weave_net.report import OldReport
 from adapters.shared.weave_net.router_options import identity_options
@@ -141,7 +142,8 @@ def _describe(router: Router, plan: State, *, is_first: bool) -> None:
     bridge = settings_of(plan.launch).config.bridge
     weave_interfaces, others = interfaces.find_all(bridge)
     if is_first:
-        log(f"Would start the migration gateway, the container {gateway.NAME}, in a Docker network {gateway.SUBNET}")
+        network = f"a Docker network {gateway.SUBNET}"
+        log(f"Would start the migration gateway, the container {GATEWAY_CONTAINER}, in {network}")
     for interface in weave_interfaces:
         log(f"Would adopt {interface.label}: {' '.join(interface.cidrs)}")
     _warn_of(interfaces.foreign_ports(bridge, others))

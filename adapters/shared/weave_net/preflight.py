@@ -43,20 +43,26 @@ def check_connections(report: OldReport) -> None:
         )
 
 
-def check_same_ring(seen: OldReport, current: OldReport) -> None:
-    """Check that the gateway's ring, in `seen`, is that of the router's `current` report, or has evolved from it.
+def ring_difference(seen: OldReport, current: OldReport) -> str:
+    """Return why the gateway's ring, in `seen`, cannot have evolved from the router's `current` one; empty if it can.
 
-    Only its owner can give a range away. While one moves, this may fail until the next reports. Raises: Failure.
+    Only its owner can give a range away. While one moves, there may be a difference until the next reports.
     """
     theirs = {entry.token: entry for entry in seen.ring}
     for entry in current.ring:
         other = theirs.get(entry.token)
         has_moved = other is not None and other.version > entry.version and entry.owner != current.name
         if other is None or (other.owner != entry.owner and not has_moved):
-            raise Failure(
-                "Weave Net has divided its range twice: this host's router and the migration gateway, which has its "
-                f"ring from other hosts, disagree about the owner of {entry.token}. {REPAIR}"
+            return (
+                "this host's router and the migration gateway, which has its ring from other hosts, "
+                f"disagree about the owner of {entry.token}"
             )
+    return ""
+
+
+def divided_twice(evidence: str) -> Failure:
+    """Return the refusal to migrate a network that has two rings."""
+    return Failure(f"Weave Net has divided its range twice: {evidence}. {REPAIR}")
 
 
 def check_first_host(report: OldReport, advice: str) -> None:

@@ -271,7 +271,8 @@ class _Node:
         current, seen = router.api.report(), api.report()
         if why := preflight.gateway_obstacle(seen, before):
             raise Failure(why)
-        preflight.check_same_ring(seen, current)
+        if difference := preflight.ring_difference(seen, current):
+            raise preflight.divided_twice(difference)
 
     def _check_plugin_idle(self) -> None:
         if old_add_on.is_plugin_running(self._plugins):

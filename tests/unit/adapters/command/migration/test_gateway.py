@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from dataclasses import replace
 
 import pytest
@@ -59,9 +60,9 @@ def test_rings_of_router_and_gateway_get_time_to_converge(
     with listening(path) as router_api, listening(gateway_socket(fake_host.data)) as gateway_api:
         router_api.responses["GET /report"], gateway_api.responses["GET /report"] = REPORT_TEXT, other_ring
         if converges:
-            monkeypatch.setattr(gateway.time, "sleep", lambda _: gateway_api.responses.update(router_api.responses))
+            monkeypatch.setattr(time, "sleep", lambda _: gateway_api.responses.update(router_api.responses))
             gateway.start(router, REPORT)
         else:
             monkeypatch.setattr(gateway, "RING_TIMEOUT_S", 0.2)
-            with pytest.raises(Failure, match=r"disagree about the owner of 10\.32\.0\.0"):
+            with pytest.raises(Failure, match=r"range twice.*owner of 10\.32\.0\.0\. .*Repair Weave Net first"):
                 gateway.start(router, REPORT)

@@ -14,8 +14,8 @@ from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import CONFIG, KEY
 from adapters.shared.weave_net.preflight import (
     check_first_host,
-    check_same_ring,
     gateway_obstacle,
+    ring_difference,
     set_earlier_trial_aside,
 )
 from adapters.shared.weave_net.report import OldReport, RingEntry, parse_report
@@ -72,13 +72,12 @@ def with_ring(entries: str) -> OldReport:
 
 @pytest.mark.parametrize("seen", ["0a1 4b1", "0a0 4b7", "0a1 4c2", "0a1 4b2 6a0"])
 def test_ring_in_which_ranges_have_moved_is_the_same(seen: str) -> None:
-    check_same_ring(with_ring(seen), with_ring("0a1 4b1"))
+    assert ring_difference(with_ring(seen), with_ring("0a1 4b1")) == ""
 
 
 @pytest.mark.parametrize("seen", ["0a1 4c1", "0a1 4c0", "0a1 3b1", "0c5 4b1"])
 def test_ring_that_cannot_have_evolved_from_the_routers_is_refused(seen: str) -> None:
-    with pytest.raises(Failure, match=r"divided its range twice.*Repair Weave Net first"):
-        check_same_ring(with_ring(seen), with_ring("0a1 4b1"))
+    assert "disagree about the owner of 10.32.0." in ring_difference(with_ring(seen), with_ring("0a1 4b1"))
 
 
 @pytest.mark.parametrize("error", ["IP allocation was seeded by different peers (received: [c])", "connection refused"])
