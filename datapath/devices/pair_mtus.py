@@ -78,8 +78,8 @@ def _set_container_end(host_end: Interface, mtu: int, netns: str | None) -> bool
 
 def _set_peer_of(host_end: Interface, mtu: int) -> bool:
     """Set the MTU of the container end; return False if it is not in this thread's namespace."""
-    inner = interfaces.find_by_index(host_end.peer)
-    if inner is None or inner.peer != host_end.index:
+    inner = interfaces.find_local_peer(host_end)
+    if inner is None:
         return False
     changes.set_link(inner.index, mtu=mtu)
     # An MTU below 1280 resets the IPv6 settings.

@@ -115,8 +115,7 @@ def trim(applied: AppliedSettings) -> None:
 
 def container_end(host_end: Interface, netns: str) -> Interface | None:
     """Return the container end under its present name; None if it has left the namespace. Raises: OSError."""
-    inner = run_in(netns, lambda: interfaces.find_by_index(host_end.peer))
-    return inner if inner is not None and inner.peer == host_end.index else None
+    return run_in(netns, lambda: interfaces.find_local_peer(host_end))
 
 
 def update_link(applied: AppliedSettings, wanted: ContainerVeth) -> None:

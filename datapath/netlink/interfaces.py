@@ -173,6 +173,12 @@ def find_peer(link: Interface) -> Interface | None:
         raise
 
 
+def find_local_peer(link: Interface) -> Interface | None:
+    """Return the other end of a veth pair if it is in this thread's namespace, whatever its name. Raises: OSError."""
+    peer = find_by_index(link.peer)
+    return peer if peer is not None and peer.peer == link.index else None
+
+
 def index_of(name: str) -> int:
     """Return the index of an interface, which takes a tenth of the time of `find`. Raises: OSError (ENODEV)."""
     try:
