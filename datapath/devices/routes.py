@@ -62,25 +62,26 @@ class UnderlayCache:
         """The index of the egress interface of each neighbour."""
         self._uplinks: tuple[int, ...] | None = None
         """The egress interfaces for which `_result` is valid."""
-        self._result: tuple[dict[str, int], int] = ({}, 0)
+        self._result: tuple[dict[str, int], int, bool] = ({}, 0, False)
         self._expires_s = 0.0
-        self.has_tunnel = False
-        """Whether the route to some neighbour of the last `read` uses a tunnel device."""
 
     def close(self) -> None:
         """Unsubscribe."""
         self._changes.close()
 
-    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int]:
-        """Return what `read_underlay` would. A new neighbour costs one route lookup. Raises: OSError."""
+    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int, bool]:
+        """Return what `read_underlay` would, and whether the route to some neighbour uses a tunnel device.
+
+        A new neighbour costs one route lookup. Raises: OSError.
+        """
         if self._changes.take() != [] or time.monotonic() >= self._expires_s:
             self._egress, self._uplinks, self._expires_s = {}, None, time.monotonic() + CACHE_S
         self._egress = {host: self._egress.get(host) or egress_ifindex(host) for host in neighbours}
         one_per_uplink = {index: host for host, index in self._egress.items()}
         if tuple(one_per_uplink) != self._uplinks:
-            self._result = read_underlay(one_per_uplink.values(), self._bridge)
+            mtus, mtu = read_underlay(one_per_uplink.values(), self._bridge)
             links = filter(None, map(find_by_index, filter(None, one_per_uplink)))
-            self.has_tunnel = any(link.kind in TUNNEL_KINDS for link in links)
+            self._result = (mtus, mtu, any(link.kind in TUNNEL_KINDS for link in links))
             self._uplinks = tuple(one_per_uplink)
         return self._result
 

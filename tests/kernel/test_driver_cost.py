@@ -89,7 +89,8 @@ def test_routes_are_looked_up_only_for_new_neighbours_until_they_change(
 ) -> None:
     add_link(host, "wg0", "100.64.0.1/24", mtu=1420)
     with closing(routes.UnderlayCache("weave")) as underlay:
-        assert host.run(lambda: underlay.read(NEIGHBOURS)) == ({"192.0.2.1/24": 1500, "100.64.0.1/24": 1420}, 1500)
+        mtus = {"192.0.2.1/24": 1500, "100.64.0.1/24": 1420}
+        assert host.run(lambda: underlay.read(NEIGHBOURS)) == (mtus, 1500, False)
         requests = calls_of(monkeypatch, client, "get")
         host.run(lambda: underlay.read(NEIGHBOURS))
         assert requests == []

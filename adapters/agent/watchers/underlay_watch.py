@@ -35,10 +35,9 @@ POLL_S = 5.0
 class Underlay(Protocol):
     """`UnderlayCache` in `datapath/devices/routes.py`."""
 
-    has_tunnel: bool
-
-    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int]:
-        """Return this host's CIDRs with their MTUs, and the smallest MTU towards the neighbours. Raises: OSError."""
+    def read(self, neighbours: Iterable[str]) -> tuple[dict[str, int], int, bool]:
+        """Return this host's CIDRs with their MTUs, the smallest MTU towards the neighbours, and whether the route to
+        some neighbour uses a tunnel device. Raises: OSError."""
 
     def close(self) -> None:
         """Close all sockets."""
@@ -60,10 +59,10 @@ class UnderlayWatch(AgentPart):
         while True:
             links = self._selection.link_policies
             neighbours = [link.remote.host for link in links.values()]
-            mtus, mtu = await asyncio.to_thread(self._underlay.read, neighbours)
+            mtus, mtu, has_tunnel = await asyncio.to_thread(self._underlay.read, neighbours)
             addresses = tuple(sorted(islice(mtus, ADDRESSES_MAX)))
             mtus_max = tuple(max(0, mtus[cidr] - MTU_OVERHEAD) for cidr in addresses)
-            event = UnderlayChanged(addresses, max(0, mtu - MTU_OVERHEAD), mtus_max, self._underlay.has_tunnel)
+            event = UnderlayChanged(addresses, max(0, mtu - MTU_OVERHEAD), mtus_max, has_tunnel)
             if event != previous:
                 self._loop.report(event)
             previous = event

@@ -112,8 +112,7 @@ def test_tunnel_counts_only_while_a_neighbour_is_routed_through_it(host: str) ->
     ip("link", "set", "vpn0", "up")
 
     def has_tunnel(*neighbours: str) -> bool:
-        underlay.read(neighbours)
-        return underlay.has_tunnel
+        return underlay.read(neighbours)[2]
 
     with closing(run_in(f"/run/netns/{host}", lambda: UnderlayCache("weave"))) as underlay:
         assert run_in(f"/run/netns/{host}", lambda: has_tunnel("192.0.2.2", "100.64.0.2"))

@@ -24,15 +24,15 @@ def test_addresses_and_mtus_are_reported_without_the_overhead_when_they_change(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def test() -> None:
-        alone = ({"192.0.2.2/24": 9000, "192.0.2.1/24": 1500}, 0)
+        alone = ({"192.0.2.2/24": 9000, "192.0.2.1/24": 1500}, 0, False)
         readings = iter([alone, alone])
-        underlay: Any = SimpleNamespace(read=lambda _: next(readings, ({"192.0.2.1/24": 1500}, 1400)), has_tunnel=True)
+        underlay: Any = SimpleNamespace(read=lambda _: next(readings, ({"192.0.2.1/24": 1500}, 1400, True)))
         async with loop_harness(tmp_path, {}) as (harness, replica):
             harness.start()
             async with running(UnderlayWatch(Playbook().replica, underlay, harness.loop)):
                 await replica.next(UnderlayChanged, 2)
         assert replica.all(UnderlayChanged) == [
-            UnderlayChanged(("192.0.2.1/24", "192.0.2.2/24"), 0, (1376, 8876), has_tunnel=True),
+            UnderlayChanged(("192.0.2.1/24", "192.0.2.2/24"), 0, (1376, 8876), has_tunnel=False),
             UnderlayChanged(("192.0.2.1/24",), 1276, (1376,), has_tunnel=True),
         ]
 
