@@ -57,6 +57,8 @@ class AllowedDuplicates:
         self._voters: dict[tuple[PeerName, str], OrderedSet[PeerName]] = {}
         self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, OrderedSet[PeerName]]] = {}
         self._written: dict[tuple[PeerName, str], tuple[Origin, int]] = {}
+        self._reallocated: dict[str, OrderedSet[PeerName]] = {}
+        """By address, the hosts that have allocated it since the first removal."""
 
     def record_removals(self) -> None:
         """Process new removals. Every address that an affected host uses may now be allocated again."""
@@ -105,6 +107,8 @@ class AllowedDuplicates:
         for origin, fact in own:
             body = None if fact.body is None else parse(fact.kind, fact.body)
             fact_id = (host.config.peer, fact.key)
+            if isinstance(body, AddressRecord) and self._decided:
+                self._reallocated.setdefault(address_text(Address(body.address)), OrderedSet()).add(host.config.peer)
             if isinstance(body, RetiredRecord):
                 before = self._decided.get(fact_id)
                 if before is None or before[0] != body:
@@ -123,6 +127,12 @@ class AllowedDuplicates:
         assert host.replica is not None, "it has just handled an event"
         for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
             self._allow(lease.address, lease.address + 1)
+
+    def may_lose(self, host: Host, address: str) -> bool:
+        """Return whether a host has been removed, and another host has allocated one of its addresses again."""
+        peer = host.config.peer
+        is_removed = any(key == retired_key(peer) for _, key in self._decided)
+        return is_removed and any(other != peer for other in self._reallocated.get(address, ()))
 
     def _may_accept(self, receiver: PeerName, donor: Host) -> bool:
         """Return whether the recipient of a removed host's donation knows that the remover was removed as well.

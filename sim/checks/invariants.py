@@ -230,7 +230,7 @@ class Checks:
         """Check I2 on the configured interfaces, I5, I17, I24 and I26."""
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
-        running_containers.operated(self._simulation, host, op)
+        running_containers.operated(self._simulation, host, op, self._duplicates)
         self._networks.operated(host)
         item = op.object
         if not isinstance(item, ContainerAddress | BridgeAddress) or op.verb is Verb.REMOVE:
@@ -433,7 +433,8 @@ class Checks:
                 is_up = any(
                     isinstance(item, ContainerVeth) and item.container == user.name for item in host.kernel.observe()
                 )
-                if user.is_attached and any(is_managed(host, text) for text in user.addresses) and not is_up:
+                kept = [text for text in user.addresses if not self._duplicates.may_lose(host, text)]
+                if user.is_attached and any(is_managed(host, text) for text in kept) and not is_up:
                     raise Violation(f"I8: {user.name} on {host.name} was attached, but has no interface")
                 carried = {_ip(item): None for item in host.kernel.exposed()}
                 missing = [text for text in user.addresses if text not in carried]

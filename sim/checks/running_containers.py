@@ -5,6 +5,7 @@ This holds from the response to the attach request, across all faults of the age
 - The container is detached, or its host is reset.
 - Another process deletes or changes the interface. The agent repairs it, unless it is on a Docker network.
 - An address that was assigned manually moves to another container (I12, I14).
+- Its host was removed, and another host has allocated the address to a container (I2).
 - A reinstalled first host replaces a provisional address (I20).
 - The last copy of the host's journal is lost, which a scenario must allow.
 
@@ -23,6 +24,7 @@ from core.facts.types import AttachmentRecord, NameRecord
 from core.kernel.objects import ContainerAddress, ContainerVeth, LibnetworkVeth, Op, Verb
 from core.replica import Replica
 from core.types import address_of
+from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.expected.state import User, Violation
 from sim.faults.docker_plugin import PRIVATE_NAME, leftovers
 from sim.simulation import Simulation
@@ -30,7 +32,7 @@ from sim.world.host import Host, is_managed
 from sim.world.names import name_of
 
 
-def operated(simulation: Simulation, host: Host, op: Op) -> None:
+def operated(simulation: Simulation, host: Host, op: Op, duplicates: AllowedDuplicates) -> None:
     """Check that an operation takes nothing from a running container. Raises: Violation."""
     item = op.object
     if op.verb is not Verb.REMOVE or not isinstance(item, LibnetworkVeth | ContainerVeth | ContainerAddress):
@@ -38,7 +40,13 @@ def operated(simulation: Simulation, host: Host, op: Op) -> None:
     for container, user, _ in _running(simulation, host):
         if container != item.container or (not user.endpoint and (container, item.ifname) in host.kernel.meddled):
             continue
-        if not isinstance(item, ContainerAddress) or item.cidr.partition("/")[0] in user.addresses:
+        kept = [address for address in user.addresses if not duplicates.may_lose(host, address)]
+        if isinstance(item, ContainerAddress):
+            is_needed = item.cidr.partition("/")[0] in kept
+        else:
+            # An interface goes with its last address, unless it is Docker's.
+            is_needed = bool(kept or user.endpoint)
+        if is_needed:
             raise Violation(f"I24: {host.name} removes {' '.join(item.key)}, although the container is running")
 
 
