@@ -101,8 +101,15 @@ class InterfaceSettings:
             self._context.write(gone(interface_key(*attachment), InterfaceRecord))
 
     def applied(self, objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
-        """Return the objects of interfaces with their settings."""
-        return tuple(chain.from_iterable(map(self._apply, objects)))
+        """Return the objects of interfaces with their settings.
+
+        A configured route replaces the agent's own route to the same destination, because the kernel keeps only one.
+        """
+        by_key: dict[tuple[str, ...], KernelObject] = {}
+        for item in chain.from_iterable(map(self._apply, objects)):
+            # The configured routes follow their veth pair directly, so they come first.
+            by_key.setdefault(item.key, item)
+        return tuple(by_key.values())
 
     def _apply(self, item: KernelObject) -> Iterator[KernelObject]:
         record = self.of((item.container, item.ifname)) if isinstance(item, ContainerVeth) else None

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from core.defaults import DNS_SERVER_IPV6, DNS_SERVER_SUBNET
 from tests.runtimes.cni_world import CONFIG, CniHost
 from tests.support.labs import consensus, lab_file, quiet_lab
 
@@ -23,8 +24,8 @@ GATEWAYS = {
     IPV6: ("fd00:9::1", "FD00:9:0::2", "fe80::1"),
 }
 """An empty one stands for the host."""
-IPV4_DESTINATIONS = ("0.0.0.0/0", RANGE, NARROW, OUTSIDE, "192.0.2.0/24", "224.0.0.0/4")
-IPV6_DESTINATIONS = ("::/0", IPV6, "2001:DB8::/32", "fe80::/64", "ff00::/8")
+IPV4_DESTINATIONS = ("0.0.0.0/0", RANGE, NARROW, OUTSIDE, "192.0.2.0/24", "224.0.0.0/4", DNS_SERVER_SUBNET)
+IPV6_DESTINATIONS = ("::/0", IPV6, "2001:DB8::/32", "fe80::/64", "ff00::/8", f"{DNS_SERVER_IPV6}/128")
 IGNORED_FIELDS = {"table": 7, "priority": 5, "mtu": 1200, "advmss": 1100, "scope": 0}
 
 
@@ -56,6 +57,7 @@ def with_routes(*routes: dict[str, str]) -> dict[str, Any]:
 @settings(max_examples=20, deadline=None, suppress_health_check=list(HealthCheck))
 @given(configs=st.lists(configurations(), min_size=1, max_size=2, unique_by=lambda it: str(it["ipam"].get("ips"))))
 @example(configs=[with_routes({"dst": RANGE})])
+@example(configs=[with_routes({"dst": DNS_SERVER_SUBNET})])
 @example(configs=[with_routes({"dst": OUTSIDE, "gw": "10.32.9.1"}, {"dst": OUTSIDE, "gw": "10.32.9.2"})])
 def test_check_accepts_whatever_add_has_built(host: CniHost, configs: list[dict[str, Any]]) -> None:
     container, netns = host.sandbox()

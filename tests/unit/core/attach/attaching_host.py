@@ -26,8 +26,8 @@ NETNS = "/run/netns/c1"
 class Host:
     """A replica with a fake kernel."""
 
-    def __init__(self) -> None:
-        self.book = Playbook(config(datapath=True))
+    def __init__(self, dns_server_addresses: tuple[str, ...] = ()) -> None:
+        self.book = Playbook(config(datapath=True, dns_server_addresses=dns_server_addresses))
         self.kernel = FakeKernel()
         self.answers: list[Answer] = []
         self.ops: list[Op] = []

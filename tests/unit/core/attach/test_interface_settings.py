@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.attach.interface_settings import ROUTES_MAX
+from core.defaults import DNS_SERVER, DNS_SERVER_SUBNET
 from core.effects import Ok, Refusal
 from core.events import AttachRequested, DetachRequested, KernelDumped
 from core.facts.keys import interface_key
@@ -40,6 +41,14 @@ def test_attach_applies_the_requested_routes_and_mtu() -> None:
     assert ContainerRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in objects
     assert [item.mtu for item in objects if isinstance(item, ContainerVeth)] == [1300]
     assert saved_settings(host) == SETTINGS
+
+
+@pytest.mark.parametrize("destination", [DNS_SERVER_SUBNET, "224.0.0.0/4"])
+def test_requested_route_replaces_the_agents_own_to_the_same_destination(destination: str) -> None:
+    host = Host(dns_server_addresses=(DNS_SERVER,))
+    settings = replace(SETTINGS, routes=(f"{destination} 10.32.0.1",))
+    assert isinstance(send_request(host, replace(ATTACH, multicast_route=True, settings=settings)), Ok)
+    assert ContainerRoute("c1", "eth0", NETNS, destination, "10.32.0.1") in host.kernel.observe()
 
 
 @pytest.mark.parametrize("is_runtime_owned", [False, True])
