@@ -1,22 +1,24 @@
-"""The checks of `weave doctor` that concern containers: their attachment and their published ports."""
+"""The checks of `weave doctor` that concern containers: their attachment, labels and published ports."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.shared.agent_client import send_request
+from adapters.shared.agent_client import RouteNotFound, send_request
 from adapters.shared.docker.client import DockerError, Missing, checked
-from adapters.shared.docker.container import parse_container
+from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.socket_activation import SocketHolders
-from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGED, off_network
+from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGED, Get, off_network
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.problems import TIMEOUT_S
+from core.containers.workload_labels import DEFAULT, policy_labels, policy_namespace
 from core.health.diagnostic import ERROR, WARNING, Finding
 
 
@@ -44,7 +46,7 @@ def _attached(control: Path) -> dict[str, list[str]]:
 
 
 def _docker(control: Path, proxy: ProxyOptions, *, has_proxy: bool) -> Iterator[Finding]:
-    """Yield containers that are unintentionally not attached, and published ports that refuse connections."""
+    """Yield containers that are unintentionally unattached or lack labels, and published ports that are closed."""
 
     def get(path: str) -> Any:  # JSON of any kind
         response = exchange(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
@@ -59,6 +61,7 @@ def _docker(control: Path, proxy: ProxyOptions, *, has_proxy: bool) -> Iterator[
             yield Finding(ERROR, "containers", result, stray.remedy)
         elif has_proxy and not stray.is_intended and not stray.lost_holder:
             yield Finding(WARNING, "containers", result, stray.remedy)
+    yield from _missing_labels(control, get, attached)
     if not has_proxy:
         return
     publishing = [
@@ -73,3 +76,36 @@ def _docker(control: Path, proxy: ProxyOptions, *, has_proxy: bool) -> Iterator[
             continue
         for port in unreachable_ports(inspected, attached[container]):
             yield Finding(WARNING, "containers", str(port), REMEDY)
+
+
+def _missing_labels(control: Path, get: Get, attached: Mapping[str, list[str]]) -> Iterator[Finding]:
+    """Yield the containers whose labels the agent lacks. Versions up to 0.13.0 adopted them from Weave Net that way.
+
+    Only the user may add the labels, because they can take a container out of a namespace whose policies protect it.
+    """
+    try:
+        unlabelled = json.loads(send_request(control, "GET", "/unlabelled", timeout_s=TIMEOUT_S))
+    except RouteNotFound:
+        # The agent has not been restarted since the upgrade.
+        return
+    running = {item["Id"] for item in get("/containers/json")}
+    for container in [name for name in unlabelled if name in running and name in attached][:INSPECTED_MAX]:
+        try:
+            inspected = parse_container(get(f"/containers/{container}/json?{UNCHANGED}"))
+        except Missing:
+            continue
+        if policy_labels(inspected.labels):
+            result = f"{inspected.name} was attached without its labels, so network policies do not select it by them"
+            yield Finding(WARNING, "containers", result, _labelling_advice(inspected, attached[container]))
+
+
+def _labelling_advice(inspected: DockerContainer, cidrs: list[str]) -> str:
+    # Without its addresses, the command would add one in the default subnet.
+    command = shlex.join(("weave", "attach", *cidrs, inspected.name))
+    namespace = policy_namespace(inspected.labels)
+    if namespace == DEFAULT:
+        return f"run '{command}'; it stays in the namespace {DEFAULT}"
+    return (
+        f"run '{command}'; that moves it from the namespace {DEFAULT} to {namespace}, "
+        f"so first check that the policies of {namespace} protect it"
+    )

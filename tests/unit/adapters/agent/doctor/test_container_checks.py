@@ -52,3 +52,30 @@ def test_running_container_that_has_lost_one_interface_on_our_networks_is_an_err
         (finding,) = container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"), has_proxy=False)
     assert (finding.verdict, finding.advice) == ("wrong", "run 'docker restart app'")
     assert "on the network back, but its interface there is gone" in finding.result
+
+
+@pytest.mark.parametrize(
+    ("labels", "advice"),
+    [
+        ({}, ""),
+        ({"app": "db"}, "run 'weave attach 10.2.1.7/24 10.32.0.7/12 db'; it stays in the namespace default"),
+        (
+            {"com.docker.compose.project": "shop"},
+            "run 'weave attach 10.2.1.7/24 10.32.0.7/12 db'; that moves it from the namespace default to shop, "
+            "so first check that the policies of shop protect it",
+        ),
+    ],
+)
+def test_container_whose_labels_the_agent_lacks_is_named_with_its_future_namespace(
+    tmp_path: Path, labels: dict[str, str], advice: str
+) -> None:
+    docker: dict[str, object] = {"/containers/json": [{"Id": "db"}, {"Id": "web"}, {"Id": "removed"}]}
+    for name in ("db", "web"):
+        docker[f"/containers/{name}/json"] = {"Id": name, "Name": f"/{name}", "Config": {"Labels": labels}}
+    lines = (f"{name} 02:00:00:00:00:01 10.2.1.7/24 10.32.0.7/12\n" for name in ("db", "web", "removed", "pod"))
+    agent = {"/ps": "".join(lines), "/unlabelled": ["db", "pod", "removed"]}
+    control, daemon = tmp_path / "control.sock", tmp_path / "docker.sock"
+    with canned_server(control, agent), canned_server(daemon, docker):
+        findings = list(container_findings(control, replace(OPTIONS, docker=f"unix://{daemon}"), has_proxy=False))
+    assert [finding.advice for finding in findings] == ([advice] if advice else [])
+    assert all(finding.result.startswith("db was attached without its labels") for finding in findings)
