@@ -11,7 +11,17 @@ import pytest
 from core.ipam.allocation.delayed_release import RELEASE_DELAY_MS
 from tests.docker.systemd_host import NEEDS
 from tests.migration.hosts import namespace_hosts
-from tests.migration.network import NEEDS_WEAVE_NET, PROXY, SCRIPT, Host, Network, add_unit, drop_input, on_all
+from tests.migration.network import (
+    NEEDS_WEAVE_NET,
+    PASSWORD,
+    PROXY,
+    SCRIPT,
+    Host,
+    Network,
+    add_unit,
+    drop_input,
+    on_all,
+)
 
 pytestmark = [*NEEDS, NEEDS_WEAVE_NET]
 ENVIRONMENT = "WEAVE_NO_FASTDP=1 WEAVE_MTU=1376"
@@ -137,3 +147,21 @@ def test_migration_is_completed_after_the_first_host_was_lost(network: Network) 
         assert "Encryption: enabled" in host.run("weave status")
     network.wait_for(host2, "ip link show weave", "mtu 1376")
     network.check_reachable("p2", ["p3"])
+
+
+def test_range_that_was_divided_twice_is_refused_until_it_is_repaired(network: Network) -> None:
+    host1, host2, host3 = network.hosts
+    network.launch_weave_net(ENVIRONMENT)
+    network.start(host1, "p1")
+    launch = f"CHECKPOINT_DISABLE=1 {ENVIRONMENT} {SCRIPT} launch --password '{PASSWORD}'"
+    host2.run(f"{SCRIPT} reset --force && {launch} --ipalloc-init seed=00:00:00:00:00:01 {host1.address}")
+    network.wait_for(host2, "curl -s 127.0.0.1:6784/status/connections", "seeded by different peers")
+    for flags in ("--first --dry-run", "--first"):
+        assert "divided its range twice" in refusal(network, host2, flags)
+    assert "weaver" in host2.run("docker ps --no-trunc")
+
+    host2.run(f"{SCRIPT} reset && {launch} {host1.address} {host3.address}")
+    network.wait_for(host2, "curl -s 127.0.0.1:6784/status", r"\(2 established")
+    network.start(host2, "p2")
+    network.migrate(host2, "--first")
+    network.check_reachable("p2", ["p1"])
