@@ -16,7 +16,7 @@ from core.events import Allocate, Command, CommandReceived
 from core.kernel.plan import EXPOSED
 from core.ordered_set import OrderedSet
 from core.replica import Replica
-from core.types import RequestId
+from core.types import RequestId, address_of
 from crdt.fact import Origin
 from sim.action import Action, action_name
 from sim.expected.known_addresses import KnownAddresses
@@ -281,6 +281,9 @@ class Simulation:
         """Record a request and return its id. Any: a RequestId, which only events need to know."""
         request, holder = host.next_request(), self.expected.users[host.index].get(user)
         removes = holder.addresses if holder is not None and kind in ("detach", "hide") else ()
+        if kind == "detach":
+            # Without an address, `weave detach` means `net:default`.
+            removes = tuple(text for text in removes if any(address_of(text) in it for it in host.config.subnets))
         pending = Pending(user, kind, self.world.now_us, address, label, subnet, removes)
         self.expected.record_request(host.index, request, pending)
         return request
