@@ -25,6 +25,7 @@ from core.kernel.objects import FASTDP, SLEEVE
 from core.protocol.wire import decode, encode
 from core.replica import Replica
 from sim.action import Action, ActionCategory
+from sim.checks import final_state
 from sim.checks.address_requests import waiting_text
 from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks
@@ -246,6 +247,7 @@ class Run:
                 if expectation.at_ms >= self.scenario.until_ms:
                     self._expect(expectation)
             self._stay()
+            self._check_final_state()
         except Violation as error:
             violation = str(error)
         except Exception:
@@ -350,6 +352,15 @@ class Run:
         self._probe_for(STAY_US)
         if problems := self._converge(RECONVERGE_US):
             raise Violation(f"I8: {'; '.join(problems)}, although the network had converged")
+
+    def _check_final_state(self) -> None:
+        """Wait until I49 and I50 hold. Raises: Violation."""
+        deadline_us = self.world.now_us + SETTLE_US
+        while problems := final_state.unfinished(self.simulation):
+            if self.world.now_us > deadline_us:
+                raise Violation("; ".join(problems))
+            self._probe_for(CHECK_INTERVAL_MAX_US)
+            self.checks.snapshot()
 
     def _converge(self, limit_us: int) -> list[str]:
         """Run until the hosts have converged, or return why they have not after `limit_us`. Raises: Violation."""

@@ -57,6 +57,8 @@ I41 On a healthy network, a saved fact reaches all connected hosts within 5 s.
 I42 A working agent repairs within 3 s what its kernel reports as deleted or changed.
 I43 After faults end, each link uses the best transport that the hosts and the path between them allow.
 I44 An acknowledged command has taken effect on its host. For example, `weave detach` has reached the kernel.
+I49 After faults end, hosts of a full mesh that can dial each other are connected directly.
+I50 After faults end, each host's problems name its unreachable members, and no other hosts.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
@@ -64,7 +66,7 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in `address_requests`, I32 in
 `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I36 in `separation`, I38 in `forbidden_traffic`, I39 in
 `service_availability`, I40 in `lost_hosts`, I41 and I42 in `notifications`, I43 in `transports`, I44 in
-`acknowledgements`, and the others here, in `rings`, in `replicas` and in `derived_state`.
+`acknowledgements`, I49 and I50 in `final_state`, and the others here, in `rings`, in `replicas` and in `derived_state`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """

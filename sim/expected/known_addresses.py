@@ -20,13 +20,14 @@ class KnownAddresses:
         """Record that two working hosts have been connected for some time."""
         for near, far in ((one, other), (other, one)) if for_us >= MET_US else ():
             if far.replica is not None and near.disk.head(far.replica.facts.me) is not None:
-                self._addresses[near.disk.lifetime, far.disk.lifetime] = self._address_seen(far, near)
+                self._addresses[near.disk.lifetime, far.disk.lifetime] = self.address_seen(far, near)
 
     def get(self, host: Host, other: Host) -> str:
         """Return the address at which a host has last seen another; empty if it has not."""
         return self._addresses.get((host.disk.lifetime, other.disk.lifetime), "")
 
-    def _address_seen(self, host: Host, by: Host) -> str:
+    def address_seen(self, host: Host, by: Host) -> str:
+        """Return the address at which a connected host sees another now."""
         network = self._network
         is_public = any(connection.is_public for connection in network.between(host.index, by.index))
         if is_public and host.index in network.lans.servers:
