@@ -36,6 +36,8 @@ def unfinished(simulation: Simulation) -> list[str]:
 
 
 def _missing_links(simulation: Simulation, members: list[Host]) -> Iterator[str]:
+    if not all(host.config.discovery and len(simulation.world.hosts) <= host.config.full_mesh_max for host in members):
+        return
     for host, other in permutations(members, 2):
         if not are_connected(host, other) and _must_dial(simulation, host, other, members):
             yield f"I49: {host.name} can dial {other.name}, but they have no direct connection"
@@ -43,9 +45,8 @@ def _missing_links(simulation: Simulation, members: list[Host]) -> Iterator[str]
 
 def _must_dial(simulation: Simulation, host: Host, other: Host, members: list[Host]) -> bool:
     """Return whether a host has a working address of another, as a target or from a third host that sees it there."""
-    is_full_mesh = len(simulation.world.hosts) <= host.config.full_mesh_max and host.config.discovery
     is_removed = any(end.config.peer in simulation.called_dead for end in (host, other))
-    if not is_full_mesh or is_removed or simulation.separations.may_be_apart(host, other):
+    if is_removed or simulation.separations.may_be_apart(host, other):
         return False
     if simulation.dials_target(host, other):
         return True
