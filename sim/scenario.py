@@ -42,6 +42,7 @@ PARTS = {
     "names": "`NAME ADDRESSES` for each name that the DNS server resolves, as `web.weave.local. 10.32.0.1`",
     "owners": "`HOST COUNT` for each owner of addresses, followed by `unreachable` if it is",
     "pending": "`HOLDER SUBNETS: REASON` for each request that waits for an address",
+    "problems": "Each problem that `weave status` and `weave doctor` report, as `vps is unreachable...`",
     "reaches": (
         f"`web{REACHES}db` if the host's container `web` gets a reply to a ping of `db`, on any host. "
         f"End the pattern with a port, as in `web{REACHES}db:5432` or `web{REACHES}db:53/udp`, to test that instead"

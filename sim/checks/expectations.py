@@ -58,6 +58,8 @@ def lines_of(simulation: Simulation, host: Host, part: str, *, port_suffix: str 
         return tuple(_reaches(simulation, host, port_suffix))
     if not isinstance(host.replica, Replica):
         return ()
+    if part == "problems":
+        return tuple(item.result for item in host.replica.snapshot(host.clock.at(simulation.world.now_us)).problems)
     return tuple(_READERS[part](host.replica.describe(host.clock.at(simulation.world.now_us))))
 
 
