@@ -40,6 +40,7 @@ from sim.faults.docker_plugin import (
 )
 from sim.faults.ephemeral import ShutDown, Suspend
 from sim.faults.firewalls import Block, ExpireNatMappings, RestartNat, Unblock
+from sim.faults.host_surroundings import ReserveAddress, UseTunnel
 from sim.faults.kernels import (
     ConnectForeignMachine,
     CreateForeignDevice,
@@ -185,6 +186,7 @@ __all__ = [
     "ReplaceHost",
     "ReplaceMachine",
     "ReplaceTargets",
+    "ReserveAddress",
     "Reset",
     "ResetHost",
     "RestartDnsServer",
@@ -220,6 +222,7 @@ __all__ = [
     "Unlock",
     "UnplugVeth",
     "Upgrade",
+    "UseTunnel",
     "Wipe",
 ]
 # fmt: on

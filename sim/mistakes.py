@@ -28,11 +28,12 @@ CREATORS = (
 )
 """The steps that introduce the name of a container or of another holder of addresses."""
 PARSERS: dict[tuple[type[Action], str], Callable[[str], object]] = {
-    (actions.Attach, "address"): cidr_of,
+    (actions.Attach, "address"): lambda text: cidr_of(text.removeprefix("net:")),
     (actions.Move, "address"): cidr_of,
     (actions.Expose, "address"): cidr_of,
     (actions.AllocateInSubnet, "subnet"): cidr_of,
     (actions.ClaimAddress, "address"): address_of,
+    (actions.ReserveAddress, "address"): address_of,
     (actions.ConnectForeignMachine, "address"): address_of,
     (actions.ForgetAddress, "address"): address_of,
 }

@@ -15,11 +15,12 @@ from core import events
 from core.effects import Answer, Ok
 from core.facts.keys import access_key, home_key, host_key_key, invitation_key, retired_key, takeover_key
 from core.facts.types import AccessRecord, HomeRecord, HostKeyRecord, InvitationRecord, RetiredRecord, TakeoverRecord
+from core.ipam.address_range import subnets_of
 from core.kernel.objects import ContainerAddress, ContainerVeth
 from core.kernel.plan import EXPOSED
 from core.membership.lock.saved_state import CANCELLED, REVOKED
 from core.replica import Replica
-from core.types import PeerName, RequestId
+from core.types import PeerName, RequestId, cidr_of
 from sim import actions
 from sim.expected.state import Pending, Violation
 from sim.simulation import Simulation
@@ -69,6 +70,8 @@ class AcknowledgementChecks:
             return
         if pending.kind in ALLOCATING and not answer.reply.text:
             raise Violation(f"I44: {host.name} acknowledged {pending.kind} {pending.user} without an address")
+        if pending.kind in ("take", "attach") and pending.subnet and not _is_in(answer.reply.text, pending.subnet):
+            raise Violation(f"I44: {host.name} allocated {answer.reply.text} for a request in {pending.subnet}")
         if command is not None:
             raise Violation(f"I44: {host.name} acknowledged {command}, which has had no effect")
 
@@ -78,6 +81,11 @@ class AcknowledgementChecks:
             return True
         command = self._awaited[host.index][request]
         return HAS_TAKEN_EFFECT[type(command)](_Subject(self._simulation, host, host.replica, pending), command)
+
+
+def _is_in(cidrs: str, subnets: str) -> bool:
+    """Return whether each address of a response has one of the requested subnets, also as its prefix."""
+    return all(cidr_of(text).subnet in subnets_of(subnets) for text in cidrs.split())
 
 
 def _is_attached(subject: _Subject, event: events.AttachRequested) -> bool:

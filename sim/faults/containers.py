@@ -36,17 +36,21 @@ class Attach(HostAction):
 
     container: str
     address: str = ""
-    """A CIDR outside the allocation range; empty to allocate from the default subnets."""
+    """A CIDR outside the allocation range, or `net:CIDR` to allocate in a subnet; empty for the default subnets."""
     label: str = ""
     """If set, the container is a pod with this label."""
     tone = ActionCategory.USE
     phrases = ("a container is attached", "{} containers are attached")
 
+    @property
+    def is_manual(self) -> bool:
+        """Whether it names an address, instead of having one allocated."""
+        return bool(self.address) and not self.address.startswith("net:")
+
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
-        if (self.address and is_managed(host, self.address.partition("/")[0])) or not simulation.new_user(
-            host, name, is_attached=True
-        ):
+        is_in_range = self.is_manual and is_managed(host, self.address.partition("/")[0])
+        if is_in_range or not simulation.new_user(host, name, is_attached=True):
             return False
         host.netns.add(netns_of(name))
         addresses = (self.address,) if self.address else ()
@@ -55,8 +59,9 @@ class Attach(HostAction):
             workload = pod(name, self.label)
             simulation.expected.pods.record_request(host.index, name)
         names = name_of(name), TOGETHER
-        kind = "attach-given" if addresses else "attach"
-        request = simulation.new_request(host, name, kind, label=self.label, subnet=self.address)
+        kind = "attach-given" if self.is_manual else "attach"
+        subnet = self.address.removeprefix("net:").removesuffix("default")
+        request = simulation.new_request(host, name, kind, label=self.label, subnet=subnet)
         request_event = AttachRequested(
             request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload
         )

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
 from core.containers.description import READY, STOPPED, Description, Endpoint, Hostname
-from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME
+from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, ENDPOINT, IFNAME, RESERVED_IDENT_PREFIX
 from core.effects import Answer, Ok
 from core.events import Allocate, AttachRequested, CommandReceived, ContainerGone, Event, Free
 from core.facts.keys import name_key, read_address_key, read_attachment_key
@@ -341,7 +341,8 @@ def leftovers(simulation: Simulation, host: Host) -> tuple[list[str], list[str]]
     assert host.replica is not None
     facts, me, known = host.replica.facts, host.config.peer, _containers(simulation, host).values()
     endpoints = (read_attachment_key(key)[0] for key, _ in facts.of(me, AttachmentRecord))
-    holders = (read_address_key(key)[0] for key, _ in facts.of(me, AddressRecord))
+    idents = (read_address_key(key)[0] for key, _ in facts.of(me, AddressRecord))
+    holders = (name for name in idents if not name.startswith(RESERVED_IDENT_PREFIX))
     return (
         [name for name in endpoints if name.startswith(ENDPOINT) and all(name != it.endpoint for it in known)],
         [name for name in holders if name.startswith(DOCKER_IDENT_PREFIX) and all(name != it.name for it in known)],

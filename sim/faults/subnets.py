@@ -9,7 +9,7 @@ from core.events import Allocate
 from core.replica import Replica
 from core.types import Address, Subnet
 from sim.action import Action, ActionCategory, HostAction, HostIndex
-from sim.faults.containers import has_room
+from sim.faults.containers import Attach, has_room
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -43,20 +43,31 @@ class AllocateInSubnet(HostAction):
 
 def allocations(context: GeneratorContext) -> Iterator[Action]:
     """Allocate in the first half or the last quarter of the range, so that one quarter stays outside."""
-    host = context.host()
-    if host is None or host.config.universe is None or not has_room(context, host):
-        return
-    part = context.entropy.choice(host.config.universe.parts)
-    if part.size >= RANGE_SIZE_MIN:
-        subnets = (Subnet(part.lo, part.prefix + 1), Subnet(Address(part.hi - part.size // 4), part.prefix + 2))
-        ident = f"nested{context.next('nested')}"
-        yield AllocateInSubnet(HostIndex(host.index), ident, str(context.entropy.choice(subnets)))
+    for host, name, subnet in _requests(context):
+        yield AllocateInSubnet(host, name, subnet)
+
+
+def attachments(context: GeneratorContext) -> Iterator[Action]:
+    """Attach a container in one of the same subnets."""
+    for host, name, subnet in _requests(context):
+        yield Attach(host, name, f"net:{subnet}")
 
 
 def allocation_from(context: GeneratorContext, host: Host, owner: Host) -> Iterator[Action]:
     """Request an address that only one other host can grant."""
     if (subnet := _subnet_of(owner)) is not None:
         yield AllocateInSubnet(HostIndex(host.index), f"nested{context.next('nested')}", str(subnet))
+
+
+def _requests(context: GeneratorContext) -> Iterator[tuple[HostIndex, str, str]]:
+    """Yield a host, a new name and a subnet, or nothing if the range is too small."""
+    host = context.host()
+    if host is None or host.config.universe is None or not has_room(context, host):
+        return
+    part = context.entropy.choice(host.config.universe.parts)
+    if part.size >= RANGE_SIZE_MIN:
+        subnets = (Subnet(part.lo, part.prefix + 1), Subnet(Address(part.hi - part.size // 4), part.prefix + 2))
+        yield HostIndex(host.index), f"nested{context.next('nested')}", str(context.entropy.choice(subnets))
 
 
 def _subnet_of(owner: Host) -> Subnet | None:
