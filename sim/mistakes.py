@@ -125,7 +125,7 @@ def _check_steps(scenario: Scenario) -> None:
 
 def _step_mistakes(scenario: Scenario, action: Action, known: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield the field and the problem of each mistake. `known` are the containers of the action's host so far."""
-    for field, name in _containers_in(action):
+    for field, name in containers_in(action):
         if name not in known:
             yield f".{field}", f"expected a name from an earlier step on that host ({_listed(known)}), found {name!r}"
     for (kind, field), parse in PARSERS.items():
@@ -167,10 +167,10 @@ def _derives_no_names(action: Action) -> bool:
 def _add_containers(containers: Containers, action: Action) -> None:
     known = containers.setdefault(action.place, {})
     if isinstance(action, CREATORS):
-        known.update(dict.fromkeys(name for _, name in _containers_in(action)))
+        known.update(dict.fromkeys(name for _, name in containers_in(action)))
 
 
-def _containers_in(action: Action) -> Iterator[tuple[str, str]]:
+def containers_in(action: Action) -> Iterator[tuple[str, str]]:
     """Yield each field that names a container or another holder of addresses, with that name."""
     for field in fields(action):
         value = getattr(action, field.name)

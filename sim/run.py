@@ -42,6 +42,7 @@ from sim.recovery import RecoveryTimer
 from sim.scenario import Expectation, Scenario, Step
 from sim.scenario_file import ScenarioError, resolved
 from sim.simulation import Simulation
+from sim.skipped_steps import TOO_LATE, why_skipped
 from sim.world.releases import install
 from sim.world.world import World
 
@@ -140,6 +141,8 @@ class Report:
     """Virtual time from the last repair until convergence; None if there was no fault, or no convergence."""
     partition_probes: int = 0
     """How often two containers had to reach each other during a partition (I30)."""
+    skip_reasons: tuple[str, ...] = ()
+    """Why each of `skipped` did not apply."""
 
     def __str__(self) -> str:
         summary = (
@@ -147,9 +150,9 @@ class Report:
             f"{self.virtual_ms / 1000} virtual seconds, {self.requests} successful requests\nproof {self.proof}\n"
         )
         names = tuple(host.nickname for host in self.scenario.hosts)
-        for step in self.skipped:
+        for step, reason in zip(self.skipped, self.skip_reasons, strict=True):
             where = "" if step.action.place is None else f" on {names[step.action.place]}"
-            summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)}\n"
+            summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)} ({reason})\n"
         summary += "".join(f"refused {text}\n" for text in self.refused)
         summary += "".join(f"still waiting {text}\n" for text in self.waiting)
         if self.slowest:
@@ -216,7 +219,7 @@ class Run:
         self.world.watcher = self.checks
         self._recovery = RecoveryTimer(self.simulation, self.checks.requests)
         self._steps: list[Step] = []
-        self._skipped: list[Step] = []
+        self._skipped: list[tuple[Step, str]] = []
         self._source: Source = Script(scenario.steps)
         if profile:
             self._source = schedule = Schedule()
@@ -255,6 +258,7 @@ class Run:
             violation = f"crash: {traceback.format_exc()}"
         world, expected = self.world, self.simulation.expected
         outcomes = {**expected.done, **{f"no {kind}": count for kind, count in expected.refusals.items()}}
+        late = [(step, TOO_LATE) for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms]
         return Report(
             scenario=replace(self.scenario, steps=tuple(self._steps), may_skip=True),
             proof=world.trace.value,
@@ -268,7 +272,8 @@ class Run:
             outcomes=dict(sorted(outcomes.items())),
             tail=tuple(world.trace.tail) if violation else (),
             refused=tuple(self.simulation.refused),
-            skipped=(*self._skipped, *(step for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms)),
+            skipped=tuple(step for step, _ in (*self._skipped, *late)),
+            skip_reasons=tuple(reason for _, reason in (*self._skipped, *late)),
             requests=self.simulation.user_answers,
             slowest_ms=self.simulation.slowest[0] // 1000,
             slowest=self.simulation.slowest[1],
@@ -333,7 +338,7 @@ class Run:
             if is_applied:
                 self._steps.append(step)
             elif isinstance(self._source, Script):
-                self._skipped.append(step)
+                self._skipped.append((step, why_skipped(self.simulation, step.action)))
 
     def _settle(self) -> int:
         """End all faults, and return the virtual microseconds until convergence. Raises: Violation."""

@@ -34,7 +34,8 @@ def test_report_names_refused_and_skipped_steps() -> None:
     actions = {100: Detach(host, "wbe"), 200: FillDisk(host), 300: Attach(host, "mail"), 1_000: Attach(host, "late")}
     report = play(replace(REPORT.scenario, steps=tuple(Step(*item) for item in actions.items())))
     typo, late, refusal = str(report).splitlines()[2:-1]
-    assert (typo, late) == ("skipped at 0.1 s on a: detach wbe", "skipped at 1.0 s on a: attach late")
+    assert typo == "skipped at 0.1 s on a: detach wbe (a has no container wbe)"
+    assert late == "skipped at 1.0 s on a: attach late (faults end before its time)"
     assert re.fullmatch(r"refused at 0\.3\d* s on a: attach mail: .*no space left.*", refusal)
 
 
