@@ -35,6 +35,7 @@ from sim.run import PROFILES, Report, Run, play, run_seed
 from sim.scenario import Scenario
 from sim.scenario_file import ScenarioError, dump, load
 from sim.shrink import RUNS_MAX, NoViolationError, Shrunk, shrink
+from sim.shrink_liveness import shrink_failure
 
 INTERRUPTED = 130
 """The shell's conventional exit status after Ctrl-C."""
@@ -118,9 +119,9 @@ def _shrink(args: argparse.Namespace) -> int:
     source = _seed_or_file(argument)
     scenario = run_seed(source, profile=args.profile).scenario if isinstance(source, int) else source
     out = args.out or Path(argument).with_name(f"{Path(argument).stem}-small.json")
-    fails = _violation if args.mark is None else partial(_mark_reached, args.mark)
+    search = shrink_failure if args.mark is None else partial(shrink, fails=partial(_mark_reached, args.mark))
     try:
-        small = shrink(scenario, fails, runs_max=args.max_runs, watch=_ShrinkProgress(sys.stderr.isatty()))
+        small = search(scenario, runs_max=args.max_runs, watch=_ShrinkProgress(sys.stderr.isatty()))
     except NoViolationError as error:
         what = str(error) if args.mark is None else f"the run does not reach the coverage mark {args.mark}"
         raise Failure(f"{argument}: {what}; nothing to shrink") from error
@@ -211,10 +212,6 @@ def _print_report(scenario: Scenario, report: Report, *, is_traced: bool) -> int
         )
     _print_safely(str(report))
     return 1 if report.violation else 0
-
-
-def _violation(scenario: Scenario) -> str:
-    return play(scenario).violation
 
 
 def _mark_reached(mark: str, scenario: Scenario) -> str:

@@ -229,6 +229,8 @@ class Run:
         """The interval between checks of whole stores. Runs of many days use a longer one."""
         self.quiet_snapshot_every_ms = QUIET_MS
         """The same once there has been no step for `QUIET_MS`."""
+        self.settle_us = SETTLE_US
+        """The deadline for convergence."""
         self.expectations: list[CheckedExpectation] = []
         """Those that have been checked so far."""
         self.on_probe: Callable[[], None] = lambda: None
@@ -347,7 +349,7 @@ class Run:
             self._recovery.restart()
         end_faults(self.simulation)
         self.checks.performed(Heal())
-        if problems := self._converge(SETTLE_US):
+        if problems := self._converge(self.settle_us):
             raise Violation("I8: " + "; ".join((*missing_targets(self.scenario), *problems)))
         self.checks.check_final_state()
         return self.world.now_us - begin_us
@@ -360,7 +362,7 @@ class Run:
 
     def _check_final_state(self) -> None:
         """Wait until I49 and I50 hold. Raises: Violation."""
-        deadline_us = self.world.now_us + SETTLE_US
+        deadline_us = self.world.now_us + self.settle_us
         while problems := final_state.unfinished(self.simulation):
             if self.world.now_us > deadline_us:
                 raise Violation("; ".join(problems))

@@ -116,14 +116,14 @@ def _replay(scenario: str) -> str:
 
 def _search(job: Job) -> Outcome:
     """Return the first seed with an expected failure, and its shrunk scenario; otherwise the last other failure."""
-    from sim.run import play, run_seed
+    from sim.run import run_seed
     from sim.scenario import Scenario
     from sim.scenario_file import dump
-    from sim.shrink import shrink
+    from sim.shrink_liveness import shrink_failure, violation_of
 
-    def violation_of(scenario: Scenario) -> str:
+    def judge(scenario: Scenario, settle_us: int | None) -> str:
         _limit_next_run()
-        return play(scenario).violation
+        return violation_of(scenario, settle_us)
 
     failure = ""
     for seed in job.seeds:
@@ -131,7 +131,7 @@ def _search(job: Job) -> Outcome:
         report = run_seed(seed, profile=job.profile)
         failure = _cause_of(report.violation) or failure
         if kind_of(failure) in job.by:
-            shrunk = shrink(report.scenario, violation_of, runs_max=SHRINK_RUNS_MAX)
+            shrunk = shrink_failure(report.scenario, judge, runs_max=SHRINK_RUNS_MAX)
             return Outcome(_cause_of(shrunk.violation), dump(shrunk.scenario), seed)
     return Outcome(failure)
 
