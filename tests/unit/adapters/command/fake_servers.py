@@ -24,7 +24,7 @@ class FakeServer:
 
     def __init__(self) -> None:
         self.responses: dict[str, Any] = {}
-        """By `METHOD /path`, without the query: a text, a `Refusal`, or a value to send as JSON."""
+        """By `METHOD /path`, with or without the query: a text, a `Refusal`, or a value to send as JSON."""
         self.changes: list[str] = []
         """Each request other than GET, as `METHOD /path?query BODY` without percent-encoding."""
 
@@ -32,7 +32,8 @@ class FakeServer:
         if method != "GET":
             self.changes.append(unquote_plus(f"{method} {target} {body}").strip())
         default = Refusal(404, "not found") if method == "GET" else ""
-        response = self.responses.get(f"{method} {target.partition('?')[0]}", default)
+        for_path = self.responses.get(f"{method} {target.partition('?')[0]}", default)
+        response = self.responses.get(f"{method} {target}", for_path)
         if isinstance(response, Refusal):
             return response
         return 200, response if isinstance(response, str) else json.dumps(response)

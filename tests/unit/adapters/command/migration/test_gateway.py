@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
@@ -13,7 +14,7 @@ from adapters.command.migration.router import Router
 from adapters.shared import agent_process
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net.paths import gateway_socket, node_state_file
-from tests.unit.adapters.command.fake_servers import FakeHost, listening
+from tests.unit.adapters.command.fake_servers import FakeHost, FakeServer, listening
 from tests.unit.adapters.command.migration.old_router import REPORT, REPORT_TEXT, add_router
 
 
@@ -46,23 +47,44 @@ def test_removal_leaves_docker_alone_on_a_kubernetes_node(fake_host: FakeHost, i
     assert fake_host.docker.changes == ([] if is_node else removals)
 
 
-@pytest.mark.parametrize("converges", [False, True])
-def test_rings_of_router_and_gateway_get_time_to_converge(
-    fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch, converges: bool
-) -> None:
-    path, other_ring = fake_host.runtime / "api.sock", json.loads(REPORT_TEXT)
-    other_ring["IPAM"]["Entries"][0]["Peer"] = REPORT.name
+@pytest.fixture
+def routers(fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Router, FakeServer, FakeServer]]:
+    """This host's router, its API, and that of a gateway that is connected as soon as it is started."""
+    path = fake_host.runtime / "api.sock"
     router = add_router(fake_host, f"--http-addr={path}", is_running=True)
     fake_host.docker.responses["GET /networks"] = []
     monkeypatch.setattr(Router, "sibling", lambda *_: None)
     monkeypatch.setattr(gateway, "await_api", lambda *_: None)
     monkeypatch.setattr(gateway, "gateway_obstacle", lambda *_: "")
     with listening(path) as router_api, listening(gateway_socket(fake_host.data)) as gateway_api:
-        router_api.responses["GET /report"], gateway_api.responses["GET /report"] = REPORT_TEXT, other_ring
-        if converges:
-            monkeypatch.setattr(time, "sleep", lambda _: gateway_api.responses.update(router_api.responses))
+        router_api.responses["GET /report"] = gateway_api.responses["GET /report"] = REPORT_TEXT
+        yield router, router_api, gateway_api
+
+
+@pytest.mark.parametrize("converges", [False, True])
+def test_rings_of_router_and_gateway_get_time_to_converge(
+    routers: tuple[Router, FakeServer, FakeServer], monkeypatch: pytest.MonkeyPatch, converges: bool
+) -> None:
+    router, router_api, gateway_api = routers
+    other_ring = gateway_api.responses["GET /report"] = json.loads(REPORT_TEXT)
+    other_ring["IPAM"]["Entries"][0]["Peer"] = REPORT.name
+    if converges:
+        monkeypatch.setattr(time, "sleep", lambda _: gateway_api.responses.update(router_api.responses))
+        gateway.start(router, REPORT)
+    else:
+        monkeypatch.setattr(gateway, "RING_TIMEOUT_S", 0.2)
+        with pytest.raises(Failure, match=r"range twice.*owner of 10\.32\.0\.0\. .*Repair Weave Net first"):
             gateway.start(router, REPORT)
-        else:
-            monkeypatch.setattr(gateway, "RING_TIMEOUT_S", 0.2)
-            with pytest.raises(Failure, match=r"range twice.*owner of 10\.32\.0\.0\. .*Repair Weave Net first"):
-                gateway.start(router, REPORT)
+
+
+@pytest.mark.parametrize("is_gateway", [False, True])
+def test_other_ring_that_either_router_meets_after_the_start_is_refused(
+    routers: tuple[Router, FakeServer, FakeServer], is_gateway: bool
+) -> None:
+    router, router_api, gateway_api = routers
+    report = json.loads(REPORT_TEXT)
+    error = "IP allocation was seeded by different peers"
+    report["Router"]["Connections"] = [{"Address": "192.0.2.9:6783", "State": "failed", "Info": error}]
+    (gateway_api if is_gateway else router_api).responses["GET /report"] = report
+    with pytest.raises(Failure, match=r"range twice: its connection to 192\.0\.2\.9"):
+        gateway.start(router, REPORT)

@@ -32,7 +32,8 @@ def test_only_containers_that_depend_on_weavenet_are_named(
 ) -> None:
     responses = fake_host.docker.responses
     responses["GET /networks"] = [{"Name": name, "Driver": driver} for name, driver in DRIVERS.items()]
-    responses["GET /containers/json"] = [{"Id": name} for name in (*CONTAINERS, "removed")]
+    # Stopped containers are stranded too.
+    responses["GET /containers/json?all=1"] = [{"Id": name} for name in (*CONTAINERS, "removed")]
     for name, (network, servers, labels) in CONTAINERS.items():
         responses[f"GET /containers/{name}/json"] = {
             "Id": name,
