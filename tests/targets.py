@@ -31,6 +31,7 @@ TARGETS = {
         "tests/sim/test_concurrent_writes.py::test_write_straight",
         # The main paths in a real kernel, with real agents, and with Docker.
         "tests/kernel/bpf/test_forwarding.py",
+        "tests/kernel/checks/test_cni_result.py",
         "tests/kernel/checks/test_foreign_rules.py::test_common_ruleset",
         "tests/kernel/checks/test_kernel_features.py",
         "tests/kernel/devices/test_applied_settings.py",
