@@ -20,6 +20,7 @@ ALLOWED = {
     # A write is an event here, or the result depends on facts that have gone.
     "core/attach/gratuitous_arp.py": "Any write of a link, even of an equal one, means that frames may have been lost.",
     "core/dns/zone.py": "The arrival of a host's links starts its hold-down.",
+    "core/mesh/connections/moved_links.py": "A link is compared with the one that it has replaced.",
     "core/mesh/forwarding/peer_addresses.py": "An address stays blocked after its link has gone.",
     "core/policy/registry.py": "A policy stays in force while its restored writer has not published it again.",
     # These skip a procedure with effects, which a memo must not have.

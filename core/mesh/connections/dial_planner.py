@@ -10,6 +10,7 @@ from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
 from core.mesh.connections.dial_plan import DialPlan, Rule
 from core.mesh.connections.dial_rules import Situation, plan_dials
+from core.mesh.connections.moved_links import MovedLinks
 from core.mesh.connections.operator_splits import OperatorSplits
 from core.mesh.connections.operator_targets import OperatorTargets
 from core.mesh.connections.peer_locations import parse_address, reported_addresses
@@ -33,6 +34,7 @@ class DialPlanner:
         self._addresses = RememberedAddresses(context, sessions.own_links)
         self._remembered = Remembered()
         self._reported: dict[str, PeerName] = {}
+        self._moved_links = MovedLinks(context.facts, context.me)
         self._plan_dials = Memo(context.facts, plan_dials)
         self.selected: Mapping[PeerName, None] | None = None
         self.served: frozenset[PeerName] = frozenset()
@@ -42,14 +44,15 @@ class DialPlanner:
 
     def select(self, peers: Mapping[PeerName, None] | None, served: frozenset[PeerName]) -> None:
         """Record the choice of `sparse_graph`, and read where other hosts see these peers. O(links)."""
-        context = self._context
         self.selected, self.served = peers, served
-        self._reported = reported_addresses(context.facts, context.me, peers) if context.config.discovery else {}
+        self._read_reported()
         self._targets.identify(served)
 
     def refresh(self) -> bool:
         """Bring the plan up to date, and return whether it has changed."""
         context, facts, sessions = self._context, self._context.facts, self._sessions
+        if self._moved_links.take():
+            self._read_reported()
         is_new = not self.has_synchronised and not context.store.seq(facts.me)
         is_catching_up = is_new or bool(previous_incarnations(context))
         if self._targets.has_launch_targets:
@@ -103,6 +106,14 @@ class DialPlanner:
     def searched_peers(self) -> Peers:
         """Return the members that this host dials at a remembered address while they are unreachable."""
         return frozenset((*self._remembered.latest, *self._remembered.on_subnets)).difference(self.plan.excluded)
+
+    def _read_reported(self) -> None:
+        context, peers = self._context, self.selected
+        self._reported = reported_addresses(context.facts, context.me, peers) if context.config.discovery else {}
+        if context.config.discovery and peers is None:
+            self._moved_links.remember()
+        else:
+            self._moved_links.forget()
 
     def _release_links(self, separated: Peers) -> None:
         """Stop holding the links to peers that were separated from this host: they will not come back."""
