@@ -25,6 +25,7 @@ from core.kernel.objects import FASTDP, SLEEVE
 from core.protocol.wire import decode, encode
 from core.replica import Replica
 from sim.action import Action, ActionCategory
+from sim.checks import final_state
 from sim.checks.address_requests import waiting_text
 from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks
@@ -41,6 +42,7 @@ from sim.recovery import RecoveryTimer
 from sim.scenario import Expectation, Scenario, Step
 from sim.scenario_file import ScenarioError, resolved
 from sim.simulation import Simulation
+from sim.skipped_steps import TOO_LATE, why_skipped
 from sim.world.releases import install
 from sim.world.world import World
 
@@ -139,6 +141,8 @@ class Report:
     """Virtual time from the last repair until convergence; None if there was no fault, or no convergence."""
     partition_probes: int = 0
     """How often two containers had to reach each other during a partition (I30)."""
+    skip_reasons: tuple[str, ...] = ()
+    """Why each of `skipped` did not apply."""
 
     def __str__(self) -> str:
         summary = (
@@ -146,9 +150,9 @@ class Report:
             f"{self.virtual_ms / 1000} virtual seconds, {self.requests} successful requests\nproof {self.proof}\n"
         )
         names = tuple(host.nickname for host in self.scenario.hosts)
-        for step in self.skipped:
+        for step, reason in zip(self.skipped, self.skip_reasons, strict=True):
             where = "" if step.action.place is None else f" on {names[step.action.place]}"
-            summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)}\n"
+            summary += f"skipped at {step.at_ms / 1000} s{where}: {step.action.caption(names)} ({reason})\n"
         summary += "".join(f"refused {text}\n" for text in self.refused)
         summary += "".join(f"still waiting {text}\n" for text in self.waiting)
         if self.slowest:
@@ -215,7 +219,7 @@ class Run:
         self.world.watcher = self.checks
         self._recovery = RecoveryTimer(self.simulation, self.checks.requests)
         self._steps: list[Step] = []
-        self._skipped: list[Step] = []
+        self._skipped: list[tuple[Step, str]] = []
         self._source: Source = Script(scenario.steps)
         if profile:
             self._source = schedule = Schedule()
@@ -225,6 +229,8 @@ class Run:
         """The interval between checks of whole stores. Runs of many days use a longer one."""
         self.quiet_snapshot_every_ms = QUIET_MS
         """The same once there has been no step for `QUIET_MS`."""
+        self.settle_us = SETTLE_US
+        """The deadline for convergence."""
         self.expectations: list[CheckedExpectation] = []
         """Those that have been checked so far."""
         self.on_probe: Callable[[], None] = lambda: None
@@ -246,6 +252,7 @@ class Run:
                 if expectation.at_ms >= self.scenario.until_ms:
                     self._expect(expectation)
             self._stay()
+            self._check_final_state()
         except Violation as error:
             violation = str(error)
         except Exception:
@@ -253,6 +260,7 @@ class Run:
             violation = f"crash: {traceback.format_exc()}"
         world, expected = self.world, self.simulation.expected
         outcomes = {**expected.done, **{f"no {kind}": count for kind, count in expected.refusals.items()}}
+        late = [(step, TOO_LATE) for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms]
         return Report(
             scenario=replace(self.scenario, steps=tuple(self._steps), may_skip=True),
             proof=world.trace.value,
@@ -266,7 +274,8 @@ class Run:
             outcomes=dict(sorted(outcomes.items())),
             tail=tuple(world.trace.tail) if violation else (),
             refused=tuple(self.simulation.refused),
-            skipped=(*self._skipped, *(step for step in self.scenario.steps if step.at_ms >= self.scenario.until_ms)),
+            skipped=tuple(step for step, _ in (*self._skipped, *late)),
+            skip_reasons=tuple(reason for _, reason in (*self._skipped, *late)),
             requests=self.simulation.user_answers,
             slowest_ms=self.simulation.slowest[0] // 1000,
             slowest=self.simulation.slowest[1],
@@ -331,7 +340,7 @@ class Run:
             if is_applied:
                 self._steps.append(step)
             elif isinstance(self._source, Script):
-                self._skipped.append(step)
+                self._skipped.append((step, why_skipped(self.simulation, step.action)))
 
     def _settle(self) -> int:
         """End all faults, and return the virtual microseconds until convergence. Raises: Violation."""
@@ -340,7 +349,7 @@ class Run:
             self._recovery.restart()
         end_faults(self.simulation)
         self.checks.performed(Heal())
-        if problems := self._converge(SETTLE_US):
+        if problems := self._converge(self.settle_us):
             raise Violation("I8: " + "; ".join((*missing_targets(self.scenario), *problems)))
         self.checks.check_final_state()
         return self.world.now_us - begin_us
@@ -350,6 +359,15 @@ class Run:
         self._probe_for(STAY_US)
         if problems := self._converge(RECONVERGE_US):
             raise Violation(f"I8: {'; '.join(problems)}, although the network had converged")
+
+    def _check_final_state(self) -> None:
+        """Wait until I49 and I50 hold. Raises: Violation."""
+        deadline_us = self.world.now_us + self.settle_us
+        while problems := final_state.unfinished(self.simulation):
+            if self.world.now_us > deadline_us:
+                raise Violation("; ".join(problems))
+            self._probe_for(CHECK_INTERVAL_MAX_US)
+            self.checks.snapshot()
 
     def _converge(self, limit_us: int) -> list[str]:
         """Run until the hosts have converged, or return why they have not after `limit_us`. Raises: Violation."""

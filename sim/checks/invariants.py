@@ -58,6 +58,8 @@ I42 A working agent repairs within 3 s what its kernel reports as deleted or cha
 I43 After faults end, each link uses the best transport that the hosts and the path between them allow.
 I44 An acknowledged command has taken effect on its host. For example, `weave detach` has reached the kernel.
 I45 An export that keeps the client's address never masquerades, and uses only endpoints with a working return path.
+I49 After faults end, hosts of a full mesh that can dial each other are connected directly.
+I50 After faults end, each host's problems name its unreachable members, and no other hosts.
 
 Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
 `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
@@ -65,7 +67,8 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 `availability`, I28 in `traffic`, I29 in `acknowledged_writes`, I30 in `connectivity`, I31 in `address_requests`, I32 in
 `kept_addresses`, I33 in `projects`, I34 in `host_facts`, I36 in `separation`, I38 in `forbidden_traffic`, I39 in
 `service_availability`, I40 in `lost_hosts`, I41 and I42 in `notifications`, I43 in `transports`, I44 in
-`acknowledgements`, I45 in `client_addresses`, and the others here, in `rings`, in `replicas` and in `derived_state`.
+`acknowledgements`, I45 in `client_addresses`, I49 and I50 in `final_state`, and the others here, in `rings`, in
+`replicas` and in `derived_state`.
 
 `sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
@@ -232,7 +235,7 @@ class Checks:
         """Check I2 on the configured interfaces, I5, I17, I24 and I26."""
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
-        running_containers.operated(self._simulation, host, op)
+        running_containers.operated(self._simulation, host, op, self._duplicates)
         self._networks.operated(host)
         item = op.object
         if not isinstance(item, ContainerAddress | BridgeAddress) or op.verb is Verb.REMOVE:
@@ -435,7 +438,8 @@ class Checks:
                 is_up = any(
                     isinstance(item, ContainerVeth) and item.container == user.name for item in host.kernel.observe()
                 )
-                if user.is_attached and any(is_managed(host, text) for text in user.addresses) and not is_up:
+                kept = [text for text in user.addresses if not self._duplicates.may_lose(host, text)]
+                if user.is_attached and any(is_managed(host, text) for text in kept) and not is_up:
                     raise Violation(f"I8: {user.name} on {host.name} was attached, but has no interface")
                 carried = {_ip(item): None for item in host.kernel.exposed()}
                 missing = [text for text in user.addresses if text not in carried]
