@@ -25,6 +25,7 @@ from pathlib import Path
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
+from bench.balancing import balancing_figures
 from bench.cni import cni_figures
 from bench.compose_transfer import transfer_figures
 from bench.compose_up import compose_up_figures
@@ -92,6 +93,7 @@ def main() -> int:
         agent.update(policies_figures(Path(directory)))
         print("Services", flush=True)
         agent.update(services_figures(Path(directory)))
+        agent.update(balancing_figures(Path(directory)))
     print("Transport stream", flush=True)
     agent.update(stream_figures())
     print("Memory and disk writes", flush=True)

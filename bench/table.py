@@ -8,6 +8,7 @@ from __future__ import annotations
 import statistics
 from collections.abc import Sequence
 
+from bench.balancing import balancing_lines
 from bench.cni import cni_lines
 from bench.compose_transfer import transfer_line
 from bench.compose_up import compose_up_line
@@ -85,6 +86,7 @@ def agent_lines(agent: dict[str, float]) -> str:
         *multicast_lines(agent),
         *policies_lines(agent),
         *services_lines(agent),
+        *balancing_lines(agent),
         health_line(agent),
         page_line(agent),
     ]
