@@ -163,6 +163,7 @@ def test_url_restores_the_selection_and_the_time(page: Browser) -> None:
     reopened.evaluate("location.hash = '#service=web'")
     reopened.wait_for("!document.body.dataset.mode && document.getElementById('details').innerText.includes('SERVICE')")
     reopened.wait_for("/Network\\s+weave/.test(document.getElementById('details').innerText)")
+    reopened.wait_for("/Client address\\s+kept/.test(document.getElementById('details').innerText)")
 
 
 def test_url_can_select_a_past_host_and_invalid_parameters_are_ignored(browser: Browser, url: str) -> None:
