@@ -8,7 +8,7 @@ import pytest
 
 from core.policy.coverage import CoveredStart
 from datapath import port_hold
-from datapath.checks.diagnostics import leftover_hold_findings
+from datapath.checks.leftover_hold import leftover_hold_findings
 from datapath.port_hold import PortHold
 from tests.kernel.bridged_container import (
     DENY_ALL,

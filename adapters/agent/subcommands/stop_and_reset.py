@@ -23,6 +23,8 @@ def stop(_args: list[str]) -> int:
     stop_processes(runtime)
     if has_died(runtime):
         remove_pid(runtime)
+    for warning in cleanup.leftover_holds():
+        print_stderr(f"WARNING: {warning}")
     try:
         docker_containers.restore_dns_servers(last_settings())
     except Failure as error:

@@ -12,6 +12,7 @@ from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.shared import saved_config
 from adapters.shared.options.settings import FEATURES, Settings
 from adapters.shared.peer_name import JOURNAL_FILE, delete_peer_name
+from datapath.checks.leftover_hold import leftover_hold_findings
 from datapath.devices import container_interfaces, tap
 from datapath.driver import KernelDriver
 from datapath.firewall import dns_redirect, published_ports
@@ -37,6 +38,11 @@ def stop_leftovers(runtime: Path) -> None:
     stop_processes(runtime, (SLEEVE,))
     tap.set_down()
     dns_redirect.remove()
+
+
+def leftover_holds() -> list[str]:
+    """Return a warning if the agent has exited while the ports of a starting container were held."""
+    return [f"{finding.result}; {finding.advice}" for finding in leftover_hold_findings()]
 
 
 def discard_cluster(settings: Settings) -> None:

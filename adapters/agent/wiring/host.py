@@ -134,7 +134,8 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
     """Run the checks of `weave doctor`. Any change made for a check is undone."""
     from adapters.agent.doctor.host_checks import host_findings, needs_inbound_connections
     from adapters.shared.agent_process import running_pid
-    from datapath.checks.diagnostics import LaunchSettings, kernel_findings, leftover_hold_findings
+    from datapath.checks.diagnostics import LaunchSettings, kernel_findings
+    from datapath.checks.leftover_hold import leftover_hold_findings
 
     config = settings.config
     case = LaunchSettings(

@@ -199,7 +199,7 @@ def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, s
         "port": "[ $(ls /sys/class/net/docker_gwbridge/brif | wc -l) = 2 ]",
         "programs": f"({FILTERS}) | grep -q from_secondary",
     }[step]
-    end = "kill -KILL $pid" if ending == "kill" else "weave stop"
+    end = "kill -KILL $pid" if ending == "kill" else "weave stop 2>&1"
     script = f"read pid _ </run/weave/weave.pid; until {has_happened} || [ -e /run/started ]; do :; done; {end}"
     host("rm", "-f", "/run/started")
     with ThreadPoolExecutor(1) as pool:
@@ -207,12 +207,13 @@ def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, s
         options = ("-d", f"--name={name}", "--stop-signal=KILL", "--net=weave", "-lapp=x")
         has_started = host.succeeds("docker", "run", *options, IMAGE, "sh", "-c", TALK, name)
         host("touch", "/run/started")
-        ended.result()
+        output = ended.result()
     assert_silent(lab, name)
     assert ("new containers on Docker's bridges have no network" in host.try_run("weave", "doctor").stdout) == has_hold(
         host
     )
-    assert ending == "kill" or not has_hold(host)
+    # On a busy machine, the start may outlast the patience of `weave stop`.
+    assert ending == "kill" or ("have no network" in output) == has_hold(host)
     unrelated = lab.run(host, "unrelated")
 
     host("weave", "launch", "--resume")

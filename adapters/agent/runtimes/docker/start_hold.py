@@ -26,8 +26,8 @@ from core.replica import Replica
 POLL_S = 0.02
 SLOW_POLL_S, OVERDUE_S = 0.25, 30.0
 """A hold that has lasted for `OVERDUE_S` raises an alarm, and is checked less often."""
-STOP_S = 5.0
-"""How long a stopping agent waits for the starts in progress."""
+STOP_S = 10.0
+"""How long a stopping agent waits for the starts in progress. `weave stop` waits twice as long for the agent."""
 
 
 class PortHold(Protocol):
