@@ -19,6 +19,7 @@ from tests.plain_switch.layout import (
     EXPOSED,
     FLOATING,
     HOSTS,
+    MAIN,
     OUTSIDE,
     PLACES,
     ROUTER,
@@ -36,6 +37,7 @@ from tests.plain_switch.steps import (
     BlockVxlan,
     ChangeMac,
     Churn,
+    Close,
     Connect,
     Content,
     Datagram,
@@ -45,11 +47,14 @@ from tests.plain_switch.steps import (
     MoveAddress,
     MoveGuest,
     Multicast,
+    Ping,
     Push,
     Reattach,
     Request,
     SetPolicy,
+    Shutdown,
     Step,
+    Talk,
     Traffic,
     UseSleeve,
 )
@@ -79,6 +84,45 @@ def macs_do_not_age(situation: Situation, step: Step) -> bool:
     story = (*situation.past, step)
     has_silent_move = any(isinstance(other, MoveGuest) and not other.is_announced for other in story)
     return has_silent_move and any(isinstance(other, AgeBridges | Flap | Reattach) for other in story)
+
+
+def unicast_teaches_only_two_hosts(situation: Situation, step: Step) -> bool:
+    """A core switch learns a silent move from any frame that crosses it, and then finds the guest for all hosts.
+
+    On weavenet, a unicast frame teaches only the hosts of its sender and its receiver.
+    """
+    for guest, at in situation.silent_moves.items():
+        move, *later = situation.past[at:]
+        sent = [past for past in later if isinstance(past, Datagram | Ping | Frame) and past.source == guest]
+        if not move.keeps_neighbours and not any(isinstance(past, Frame) for past in sent):
+            continue
+        # Between two guests, a frame may pass only the bridge.
+        receivers = [past.target for past in sent if _is_direct(past) and past.target in (*CONTAINERS, *EXPOSED)]
+        taught = [situation.host_of(end) for name in receivers if MAIN in ENDS[name].subnets for end in (guest, name)]
+        if _may_need_other_hosts(situation, step, guest, taught):
+            return True
+    return False
+
+
+def _may_need_other_hosts(situation: Situation, step: Step, guest: str, hosts: list[str]) -> bool:
+    """Return whether a step may send to a guest from another host than these, without first teaching that host."""
+    if isinstance(step, Talk | Shutdown | Close):
+        request = situation.connections[step.connection]
+        ends = (request.source, request.target)[:: -1 if step.is_from_server else 1]
+    elif isinstance(step, Request | Frame | Churn):
+        request, ends = step, (step.source, step.target)
+    else:
+        return isinstance(step, Push)
+    sender, receiver = map(situation.end_at, ends)
+    if guest not in (sender, receiver):
+        return False
+    if not _is_direct(request) or any(name in ENDS and not situation.is_on_segment(name) for name in ends):
+        return True
+    return receiver == guest and (not sender or situation.host_of(sender) not in hosts)
+
+
+def _is_direct(step: Step) -> bool:
+    return isinstance(step, Frame) or (isinstance(step, Request) and step.via == Via.DIRECT)
 
 
 def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
@@ -217,6 +261,7 @@ def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> 
 
 AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     macs_do_not_age,
+    unicast_teaches_only_two_hosts,
     macvlans_register_without_a_frame,
     plain_ports_have_no_hairpin_mode,
     plain_ports_need_bridge_netfilter,

@@ -111,6 +111,7 @@ def _change_mac(stage: Stage, step: steps.ChangeMac) -> None:
 
 def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
     network, guest, place = stage.network, step.guest, PLACES[step.place]
+    neighbours = kernel.resolved_neighbours(network[guest], INTERFACE) if step.keeps_neighbours else []
     if guest in stage.places:
         _remove_guest(stage, guest)
     stage.places[guest], mac = step.place, _take_mac(stage, guest, 1)
@@ -125,6 +126,7 @@ def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
         network.raise_interface(guest)
         network.wait_for_port(owner, network.port_name(guest))
     network.configure(guest)
+    kernel.add_neighbours(network[guest], INTERFACE, neighbours)
     stage.join_groups(guest)
     if step.is_announced:
         announce(stage, guest, guest)
@@ -240,6 +242,7 @@ def _change(stage: Stage, change: steps.Change) -> None:
 _HANDLERS: dict[type[steps.Event], Callable[[Stage, Any], None]] = {
     steps.ChangeMac: _change_mac,
     steps.MoveGuest: _move_guest,
+    steps.Announce: lambda stage, step: announce(stage, step.guest, step.guest),
     steps.MoveAddress: _move_address,
     steps.Flap: _flap,
     steps.Reattach: _reattach,

@@ -1,26 +1,34 @@
 """Turns a seed into a story. It does no I/O.
 
 Faults hide in combinations, so collisions must be common: a story has two to four ends, few ports, and only some kinds
-of step and service (swarm testing).
+of step and service (swarm testing). Other faults need one rare pair of ends under one setting. Traffic costs far less
+than a setting does, so some stories have extra ends, and close with a survey: one request for each pair of ends.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import permutations
 
 from tests.plain_switch import accepted, eras, steps
 from tests.plain_switch.dice import Dice, dimension_of
 from tests.plain_switch.layout import BEHIND_ROUTER, ENDS, FOUNDERS, GUESTS, JOINER, MAIN, PLACES, Link, Via
-from tests.plain_switch.makers import MAKERS, Draft, NoSuchEnd, choose_policy
+from tests.plain_switch.makers import MAKERS, Draft, NoSuchEnd, choose_policy, possible_places
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import Change, Step, Story
 
 STEPS_PER_STORY, ATTEMPTS_PER_STORY = 50, 1000
 SWARM_FACTORS = (0, 1, 1, 3)
 """A story multiplies the weight of each kind of step by one of these."""
+THEMES = (steps.MoveGuest, steps.MoveGuest, steps.ChangeMac, steps.MoveAddress, steps.Connect, steps.Datagram)
+THEME_WEIGHT = 20
+"""One kind of step gets this weight in each story, because some faults need it several times in a row."""
 POLICY_SHARE = 0.35
+SURVEY_SHARE, SURVEY_SHARE_WITH_POLICY, SURVEY_ENDS = 0.25, 0.75, 8
+"""Extra ends are no bystanders, so the other stories have none."""
+SURVEY_KINDS = (steps.Datagram, steps.Datagram, steps.Connect, steps.Ping)
 SERVICES = tuple(via for via in Via if via != Via.DIRECT)
 SETUP_DIMENSIONS = {
     "tiny-maps": {"has_tiny_maps": False},
@@ -36,7 +44,7 @@ DIMENSIONS = (
     *SERVICES,
     *SETUP_DIMENSIONS,
     *("policy", "ipv6", "drops-invalid", "no-bridge-netfilter", "congestion"),
-    *("silent-moves", "shared-ports", "bystanders"),
+    *("silent-moves", "shared-ports", "bystanders", "survey"),
 )
 """What can be muted, so that one open fault does not end every run."""
 
@@ -46,8 +54,11 @@ def generate(seed: int, muted: Collection[str] = ()) -> Story:
     earlier, own = ([c for c in changes if dimension_of(type(c)) not in muted] for changes in eras.changes_of(seed))
     has_policy = dice.has("policy", POLICY_SHARE)
     has_joiner = any(isinstance(change, steps.Join) for change in (*earlier, *own))
-    cast = _choose_cast(dice, has_policy=has_policy, has_joiner=has_joiner)
-    places = _choose_places(dice, cast, has_policy=has_policy)
+    ends = _rank_ends(dice, has_policy=has_policy, has_joiner=has_joiner)
+    leads = ends[: dice.choice((2, 3, 3, 4))]
+    has_survey = dice.has("survey", SURVEY_SHARE_WITH_POLICY if has_policy else SURVEY_SHARE)
+    cast = (*leads, *dice.sample(ends[len(leads) :], len(ends) - len(leads)))[:SURVEY_ENDS] if has_survey else leads
+    places = _choose_places(dice, leads, has_policy=has_policy)
     has_bridge_netfilter = not dice.has("no-bridge-netfilter", 0.25)
     opening = Story(
         cast=cast,
@@ -62,11 +73,14 @@ def generate(seed: int, muted: Collection[str] = ()) -> Story:
         setup=_setup(seed, muted),
     )
     ipv6_share = 0 if "ipv6" in muted else dice.choice((0, 0, 0.5, 1))
-    draft = Draft(dice, Situation(opening), places, _choose_vias(dice), ipv6_share)
-    weights = _choose_weights(dice, has_policy=has_policy, has_tiny_maps=opening.setup.has_tiny_maps)
+    silent_share = dice.choice((0, 0.3, 0.8))
+    draft = Draft(dice, Situation(opening), leads, places, _choose_vias(dice), ipv6_share, silent_share, has_policy)
+    weights = _choose_weights(draft)
     _write(draft, earlier, weights, STEPS_PER_STORY // 2)
     _write(draft, own, weights, STEPS_PER_STORY)
     _end(draft, has_churn=opening.setup.has_tiny_maps and dimension_of(steps.Churn) not in muted)
+    if has_survey:
+        _survey(draft)
     return replace(opening, steps=tuple(draft.situation.past))
 
 
@@ -94,7 +108,19 @@ def _end(draft: Draft, *, has_churn: bool) -> None:
         _add_first_playable(situation, [steps.Talk(connect.connection, is_from_server) for is_from_server in sides])
 
 
-def _add_first_playable(situation: Situation, candidates: Sequence[Step]) -> None:
+def _survey(draft: Draft) -> None:
+    """Add a request from each end to each other one, in a random order."""
+    dice, situation = draft.dice, draft.situation
+    for guest in list(situation.silent_moves):
+        situation.advance(steps.Announce(guest))
+    kinds = [kind for kind in SURVEY_KINDS if kind is steps.Datagram or dimension_of(kind) not in dice.muted]
+    pairs = list(permutations(situation.story.cast, 2))
+    for pair in dice.sample(pairs, len(pairs)):
+        between = replace(draft, only_pair=pair)
+        _add_first_playable(situation, (MAKERS[kind][1](between) for kind in dice.sample(kinds, len(kinds))))
+
+
+def _add_first_playable(situation: Situation, candidates: Iterable[Step]) -> None:
     if step := next((step for step in candidates if accepted.is_playable(situation, step)), None):
         situation.advance(step)
 
@@ -107,8 +133,8 @@ def _setup(seed: int, muted: Collection[str]) -> steps.Setup:
     return setup
 
 
-def _choose_cast(dice: Dice, *, has_policy: bool, has_joiner: bool) -> tuple[str, ...]:
-    """Choose the ends, preferably on one host and in the main subnet. Under a policy, no container may route."""
+def _rank_ends(dice: Dice, *, has_policy: bool, has_joiner: bool) -> tuple[str, ...]:
+    """Order the ends at random, preferring one host and the main subnet. Under a policy, no container may route."""
     near, weights = dice.choice(FOUNDERS), {}
     for name in dice.unmuted(ENDS):
         end = ENDS[name]
@@ -116,17 +142,12 @@ def _choose_cast(dice: Dice, *, has_policy: bool, has_joiner: bool) -> tuple[str
             continue
         is_favoured = near in (name, end.host) or name in GUESTS or end.host == JOINER
         weights[name] = (2.5 if is_favoured else 1) * (1 if MAIN in end.subnets else 0.7)
-    order = sorted(weights, key=lambda name: dice.expovariate(weights[name]))
-    return tuple(order[: dice.choice((2, 3, 3, 4))])
+    return tuple(sorted(weights, key=lambda name: dice.expovariate(weights[name])))
 
 
 def _choose_places(dice: Dice, cast: Sequence[str], *, has_policy: bool) -> list[str]:
-    """Choose a few places for guests, two of them on one host.
-
-    Under a policy, a container may not send for a guest, and the twin cannot judge what a macvlan on its bridge sends.
-    """
-    links = [Link.PORT, Link.LAN] if has_policy else list(Link)
-    names = [name for name, place in PLACES.items() if place.link in (dice.unmuted(links) or links)]
+    """Choose a few places for guests, two of them on one host."""
+    names = possible_places(dice, has_policy=has_policy)
     first = dice.choice(names)
     nearby = [name for name in names if PLACES[name].host == PLACES[first].host]
     return [first, dice.choice(nearby), dice.choice(names), *(name for name in names if name in cast)]
@@ -137,11 +158,17 @@ def _choose_vias(dice: Dice) -> list[Via]:
     return [Via.DIRECT, *dice.sample(services, min(len(services), dice.choice((0, 1, 1, 2, 2))))]
 
 
-def _choose_weights(dice: Dice, *, has_policy: bool, has_tiny_maps: bool) -> dict[type[Step], float]:
+def _choose_weights(draft: Draft) -> dict[type[Step], float]:
+    dice = draft.dice
     weights = {kind: weight * dice.choice(SWARM_FACTORS) for kind, (weight, _) in MAKERS.items()}
+    theme = dice.choice(THEMES)
+    weights[theme] = max(weights[theme], THEME_WEIGHT)
+    if draft.silent_share > 0.5:
+        # The first of these would rule out silent moves; see `accepted.macs_do_not_age`.
+        weights |= dict.fromkeys((steps.AgeBridges, steps.Flap, steps.Reattach), 0)
     weights[steps.Datagram] = weights[steps.Datagram] or weights[steps.Connect] or 10
     # Under a policy, a container may not send from the floating address.
-    weights[steps.MoveAddress if has_policy else steps.SetPolicy] = 0
-    if not has_tiny_maps:
+    weights[steps.MoveAddress if draft.has_policy else steps.SetPolicy] = 0
+    if not draft.situation.story.setup.has_tiny_maps:
         weights[steps.Churn] = 0
     return {kind: weight for kind, weight in weights.items() if dimension_of(kind) not in dice.muted}

@@ -6,12 +6,18 @@ import array
 import fcntl
 import socket
 import struct
+from collections.abc import Iterable
+from dataclasses import dataclass
 
 from datapath.netlink import client
 from tests.plain_switch.namespace import Namespace
 
 NETLINK_NETFILTER = 12
-RTM_NEWLINK, RTM_DELNEIGH, RTM_GETNEIGH, CONNTRACK_DELETE = 16, 29, 30, 0x102
+RTM_NEWLINK, RTM_NEWNEIGH, RTM_DELNEIGH, RTM_GETNEIGH, CONNTRACK_DELETE = 16, 28, 29, 30, 0x102
+NLM_F_CREATE_OR_REPLACE = 0x500
+NDA_DST, NDA_LLADDR, NUD_STALE, NUD_NOARP = 1, 2, 0x04, 0x40
+NEIGHBOUR_HEADER = struct.Struct("=B3xiHBx")
+"""`struct ndmsg`: family, interface index, state and flags."""
 IFLA_LINKINFO, IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_BR_FDB_FLUSH = 18, 1, 2, 21
 INDEX_HEADER = struct.Struct("=4xi4x")
 """`struct ndmsg` with only the interface index. `struct ifinfomsg` has four more bytes."""
@@ -19,13 +25,40 @@ SIOCETHTOOL, ETHTOOL_STXCSUM, ETHTOOL_STSO, ETHTOOL_SGRO = 0x8946, 0x17, 0x1F, 0
 IFREQ_SIZE = 40
 
 
+@dataclass(frozen=True, slots=True)
+class Neighbour:
+    family: int
+    flags: int
+    address: bytes
+    mac: bytes
+
+
 def flush_neighbours(namespace: Namespace, device: str) -> None:
     """Do what `ip neigh flush dev DEVICE` does."""
+    entries = _neighbour_entries(namespace, device)
+    with namespace.entered():
+        client.delete_all(socket.NETLINK_ROUTE, RTM_DELNEIGH, entries)
+
+
+def resolved_neighbours(namespace: Namespace, device: str) -> list[Neighbour]:
+    """Return the entries that ARP or neighbour discovery has completed."""
+    neighbours = []
+    for entry in _neighbour_entries(namespace, device):
+        family, _, state, flags = NEIGHBOUR_HEADER.unpack_from(entry)
+        values = client.attributes(entry[NEIGHBOUR_HEADER.size :])
+        if NDA_LLADDR in values and state != NUD_NOARP:
+            neighbours.append(Neighbour(family, flags, values[NDA_DST], values[NDA_LLADDR]))
+    return neighbours
+
+
+def add_neighbours(namespace: Namespace, device: str, neighbours: Iterable[Neighbour]) -> None:
+    """Do what `ip neigh replace ADDRESS lladdr MAC dev DEVICE nud stale` does."""
     index = namespace.index_of(device)
     with namespace.entered():
-        entries = client.dump(socket.NETLINK_ROUTE, RTM_GETNEIGH, INDEX_HEADER.pack(0)).bodies
-        own = [entry for entry in entries if INDEX_HEADER.unpack_from(entry) == (index,)]
-        client.delete_all(socket.NETLINK_ROUTE, RTM_DELNEIGH, own)
+        for neighbour in neighbours:
+            header = NEIGHBOUR_HEADER.pack(neighbour.family, index, NUD_STALE, neighbour.flags)
+            values = client.attribute(NDA_DST, neighbour.address) + client.attribute(NDA_LLADDR, neighbour.mac)
+            client.do(socket.NETLINK_ROUTE, RTM_NEWNEIGH, NLM_F_CREATE_OR_REPLACE, header + values)
 
 
 def flush_bridge(namespace: Namespace, bridge: str) -> None:
@@ -51,3 +84,10 @@ def set_offloads(namespace: Namespace, device: str, *, is_segmenting: bool) -> N
             value = array.array("I", (command, is_on))
             request = struct.pack("16sP", device.encode(), value.buffer_info()[0])
             fcntl.ioctl(sock, SIOCETHTOOL, request.ljust(IFREQ_SIZE, b"\0"))
+
+
+def _neighbour_entries(namespace: Namespace, device: str) -> list[bytes]:
+    index = namespace.index_of(device)
+    with namespace.entered():
+        entries = client.dump(socket.NETLINK_ROUTE, RTM_GETNEIGH, INDEX_HEADER.pack(0)).bodies
+    return [entry for entry in entries if INDEX_HEADER.unpack_from(entry) == (index,)]

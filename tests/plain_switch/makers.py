@@ -7,7 +7,19 @@ from dataclasses import dataclass
 
 from tests.plain_switch import steps
 from tests.plain_switch.dice import Dice
-from tests.plain_switch.layout import CONTAINERS, ENDS, EXPOSED, FLOATING, FOUNDERS, GUESTS, MAIN, Port, Via
+from tests.plain_switch.layout import (
+    CONTAINERS,
+    ENDS,
+    EXPOSED,
+    FLOATING,
+    FOUNDERS,
+    GUESTS,
+    MAIN,
+    PLACES,
+    Link,
+    Port,
+    Via,
+)
 from tests.plain_switch.policy_rules import BLOCKS
 from tests.plain_switch.situation import FIXED_PORT, Situation
 from tests.plain_switch.steps import Content, Policy, Rule, Step
@@ -20,7 +32,8 @@ TOS_VALUES = (0, 0, 0xB8, 1, 2, 3)
 """A DSCP, and each value of ECN."""
 REATTACHED = ("a2", "b1", "b2")
 """The others are the targets of exports, have reserved MAC addresses, or route."""
-SILENT_SHARE = 0.3
+AFTERMATH_STEPS = 3
+"""For this many steps after an end has changed, most traffic is its own. Soon a broadcast corrects all tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,13 +42,17 @@ class Draft:
 
     dice: Dice
     situation: Situation
+    cast: tuple[str, ...]
+    """The ends among which steps are chosen, which may be only some of the story's."""
     places: Sequence[str]
+    """Those where guests start, and to which they move from other hosts."""
     vias: Sequence[Via]
     ipv6_share: float
-
-    @property
-    def cast(self) -> tuple[str, ...]:
-        return self.situation.story.cast
+    silent_share: float
+    has_policy: bool
+    """Whether the story may have one at some time."""
+    only_pair: tuple[str, str] | None = None
+    """The client and the server of all traffic, if they are not to be chosen."""
 
     def member(self, among: Collection[str] = ENDS) -> str:
         """Choose one of the cast. Raises: NoSuchEnd."""
@@ -44,7 +61,13 @@ class Draft:
         raise NoSuchEnd
 
     def pair(self) -> list[str]:
-        return self.dice.sample(self.cast, 2)
+        if self.only_pair:
+            return list(self.only_pair)
+        changed = [name for step in self.situation.past[-AFTERMATH_STEPS:] if (name := _changed_end(step))]
+        if not changed or self.dice.chance(0.2):
+            return self.dice.sample(self.cast, 2)
+        pair = [changed[-1], self.member([name for name in self.cast if name != changed[-1]])]
+        return pair if self.dice.chance(0.6) else pair[::-1]
 
     def version(self) -> int:
         return 6 if self.dice.chance(self.ipv6_share) else 4
@@ -56,7 +79,7 @@ class Draft:
         return self.dice.choice(list(self.situation.connections) or [0])
 
     def is_announced(self) -> bool:
-        return not self.dice.has("silent-moves", SILENT_SHARE)
+        return not self.dice.has("silent-moves", self.silent_share)
 
 
 class NoSuchEnd(Exception):
@@ -68,6 +91,23 @@ def choose_policy(dice: Dice, cast: Sequence[str]) -> Policy:
     others = [name for name in cast if name not in EXPOSED]
     denied = (dice.choice(others),) if others and dice.chance(0.2) else ()
     return Policy(_rules(dice, cast) if has_ingress else None, _rules(dice, cast) if has_egress else None, denied)
+
+
+def possible_places(dice: Dice, *, has_policy: bool) -> list[str]:
+    """Under a policy, a container may not send for a guest, and the twin cannot judge a macvlan on its bridge."""
+    links = [Link.PORT, Link.LAN] if has_policy else list(Link)
+    return [name for name, place in PLACES.items() if place.link in (dice.unmuted(links) or links)]
+
+
+def _changed_end(step: Step) -> str:
+    match step:
+        case steps.MoveGuest():
+            return step.guest
+        case steps.ChangeMac() | steps.Flap() | steps.Reattach():
+            return step.container
+        case steps.MoveAddress():
+            return step.holder
+    return ""
 
 
 def _rules(dice: Dice, cast: Sequence[str]) -> tuple[Rule, ...]:
@@ -124,6 +164,16 @@ def _frame(draft: Draft) -> Step:
     return steps.Frame(source, target, content, claimed_address=dice.choice(list(ENDS)) if dice.chance() else "")
 
 
+def _move_guest(draft: Draft) -> Step:
+    """Half of the moves stay on their host, where only the port tells the two places apart."""
+    dice, guest = draft.dice, draft.member(GUESTS)
+    here = draft.situation.places[guest]
+    possible = possible_places(dice, has_policy=draft.has_policy)
+    nearby = [name for name in possible if PLACES[name].host == here.host and PLACES[name] != here]
+    place = dice.choice(nearby if nearby and dice.chance() else draft.places)
+    return steps.MoveGuest(guest, place, draft.is_announced(), keeps_neighbours=dice.chance(0.7))
+
+
 def _move_address(draft: Draft) -> Step:
     holder = draft.member([name for name, end in ENDS.items() if MAIN in end.subnets])
     return steps.MoveAddress(holder, draft.is_announced())
@@ -132,6 +182,10 @@ def _move_address(draft: Draft) -> Step:
 def _set_offloads(draft: Draft) -> Step:
     owners = (*FOUNDERS, *(name for name in draft.cast if name in CONTAINERS))
     return steps.SetOffloads(draft.dice.choice(owners), draft.dice.chance(0.7))
+
+
+def _set_policy(draft: Draft) -> Step:
+    return steps.SetPolicy(choose_policy(draft.dice, draft.situation.story.cast) if draft.dice.chance(0.9) else None)
 
 
 MAKERS: dict[type[Step], tuple[float, Callable[[Draft], Step]]] = {
@@ -146,7 +200,8 @@ MAKERS: dict[type[Step], tuple[float, Callable[[Draft], Step]]] = {
     steps.Close: (3, lambda d: steps.Close(d.connection(), d.dice.chance(), d.dice.chance(0.3))),
     steps.BusyCall: (0.3, lambda d: steps.BusyCall(*d.pair(), via=Via.SERVICE)),
     steps.ChangeMac: (3, lambda d: steps.ChangeMac(d.member(CONTAINERS), d.dice.randrange(3), d.is_announced())),
-    steps.MoveGuest: (3, lambda d: steps.MoveGuest(d.member(GUESTS), d.dice.choice(d.places), d.is_announced())),
+    steps.MoveGuest: (3, _move_guest),
+    steps.Announce: (3, lambda d: steps.Announce(d.member(GUESTS))),
     steps.MoveAddress: (2, _move_address),
     steps.Flap: (0.5, lambda d: steps.Flap(d.member(CONTAINERS))),
     steps.Reattach: (0.2, lambda d: steps.Reattach(d.member(REATTACHED), d.dice.choice((0, 3)))),
@@ -155,6 +210,6 @@ MAKERS: dict[type[Step], tuple[float, Callable[[Draft], Step]]] = {
     steps.FlushConntrack: (1, lambda d: steps.FlushConntrack(d.dice.choice(EXPOSED))),
     steps.SetOffloads: (1.5, _set_offloads),
     steps.Churn: (0.7, lambda d: steps.Churn(*d.pair())),
-    steps.SetPolicy: (1.2, lambda d: steps.SetPolicy(choose_policy(d.dice, d.cast) if d.dice.chance(0.9) else None)),
+    steps.SetPolicy: (1.2, _set_policy),
 }
 """The weight of each kind of step, and the function that makes one. Slow events have low weights."""

@@ -48,6 +48,8 @@ SWITCH = "switch"
 NO_ICMP_LIMITS = {"ipv4/icmp_ratemask": 0, "ipv6/icmp/ratemask": 255}
 SYSCTLS = {
     **NO_ICMP_LIMITS,
+    # A guest's socket keeps a membership for each interface that it has had.
+    "ipv4/igmp_max_memberships": 200,
     "ipv4/ping_group_range": "0 0",
     "ipv4/tcp_max_tw_buckets": 0,
     "ipv4/tcp_no_metrics_save": 1,

@@ -10,7 +10,7 @@ from tests.plain_switch.steps import Change, Story
 
 Trial = Callable[[Story], int | None]
 """Plays a story, and returns the index of the step that differs."""
-PLAIN_FIELDS = ("size", "tos", "version", "is_announced")
+PLAIN_FIELDS = ("size", "tos", "version", "is_announced", "keeps_neighbours")
 """The fields of a step that are reset to their defaults, if the difference survives that."""
 
 

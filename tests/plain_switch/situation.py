@@ -22,6 +22,7 @@ from tests.plain_switch.layout import (
     Via,
 )
 from tests.plain_switch.steps import (
+    Announce,
     BusyCall,
     ChangeMac,
     Churn,
@@ -65,6 +66,8 @@ class Situation:
         self.connections: dict[int, Connect] = {}
         self.shutdowns: dict[int, Shutdown] = {}
         """Those of the half-closed connections."""
+        self.silent_moves: dict[str, int] = {}
+        """For each guest that has not announced its last move, the index of that move in `past`."""
 
     def advance(self, step: Step) -> None:
         self.past.append(step)
@@ -80,6 +83,11 @@ class Situation:
             case MoveGuest():
                 self.places[step.guest] = PLACES[step.place]
                 self._lose_interface(step.guest)
+                self.silent_moves[step.guest] = len(self.past) - 1
+                if step.is_announced:
+                    del self.silent_moves[step.guest]
+            case Announce():
+                del self.silent_moves[step.guest]
             case Reattach():
                 self._lose_interface(step.container)
             case SetPolicy():
@@ -104,6 +112,8 @@ class Situation:
             case Churn():
                 has_gateway = step.source in CONTAINERS and MAIN in ENDS[step.source].subnets
                 return has_gateway and self._can_request(Request(step.source, step.target, 4, Via.SERVICE))
+            case Announce():
+                return step.guest in self.silent_moves
             case MoveAddress():
                 return self.is_on_segment(step.holder)
             case Reattach():

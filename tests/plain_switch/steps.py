@@ -149,6 +149,15 @@ class MoveGuest(Event):
     guest: str
     place: str
     is_announced: bool = True
+    keeps_neighbours: bool = False
+    """As in a live migration. Its first frame is then unicast, instead of a broadcast that every table learns from."""
+
+
+@dataclass(frozen=True, slots=True)
+class Announce(Event):
+    """A guest announces its addresses, some time after it has moved."""
+
+    guest: str
 
 
 @dataclass(frozen=True, slots=True)
