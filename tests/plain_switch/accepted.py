@@ -325,9 +325,10 @@ def has_outlived_twin(situation: Situation, step: Traffic, expected: Observation
     """
     is_disrupted = situation.has_happened(ChangeMac, MoveGuest, MoveAddress, Reattach, FlushConntrack)
     is_lost = not expected.is_complete or not expected.deliveries
-    # A closed port's refusal also shows that the packet has arrived.
-    is_refused = not expected.sightings and any(sighting.what == "ECONNREFUSED" for sighting in seen.sightings)
-    has_more = seen.deliveries > expected.deliveries or is_refused
+    # A closed port's refusal also shows that the packet has arrived, and so does the reset that a step has sent.
+    arrival = "ECONNRESET" if isinstance(step, Close) and step.is_reset else "ECONNREFUSED"
+    has_arrived = not expected.sightings and any(sighting.what == arrival for sighting in seen.sightings)
+    has_more = seen.deliveries > expected.deliveries or has_arrived
     return is_disrupted and not isinstance(step, Multicast) and is_lost and has_more
 
 
