@@ -132,11 +132,8 @@ def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
 
 def plain_ports_have_no_hairpin_mode(situation: Situation, step: Step) -> bool:
     """With `br_netfilter`, the bridge forwards a translated frame itself, and not to the port on which it came."""
-    places, requests = situation.places, [step]
-    if isinstance(step, MoveGuest):
-        places, requests = {**places, step.guest: PLACES[step.place]}, situation.past
-    translated = (it for it in requests if isinstance(it, Request) and it.via != Via.DIRECT)
-    return any(_share_a_plain_port(places, it.source, situation.end_at(it.target)) for it in translated)
+    places, calls = _translated_calls(situation, step)
+    return any(_share_a_plain_port(places, client, server) for client, server in calls)
 
 
 def _share_a_plain_port(places: dict[str, Place], client: str, server: str) -> bool:
@@ -151,11 +148,23 @@ def plain_ports_need_bridge_netfilter(situation: Situation, step: Step) -> bool:
 
     That is so on a plain switch too, but the twin cannot show it.
     """
-    if situation.story.has_bridge_netfilter or not isinstance(step, Request) or step.via == Via.DIRECT:
+    if situation.story.has_bridge_netfilter:
         return False
-    server = situation.place_of(step.target)
-    is_local = step.source in CONTAINERS and ENDS[step.source].host == ENDS[step.source].gateway
-    return server is not None and server.link != Link.NESTED and is_local and server.host == ENDS[step.source].host
+    places, calls = _translated_calls(situation, step)
+    return any(
+        ENDS[client].host == ENDS[client].gateway == places[server].host and places[server].link != Link.NESTED
+        for client, server in calls
+        if server in places
+    )
+
+
+def _translated_calls(situation: Situation, step: Step) -> tuple[dict[str, Place], list[tuple[str, str]]]:
+    """Return the guests' places after a step, and both ends of each translated request that it makes or moves."""
+    places, requests = situation.places, [step]
+    if isinstance(step, MoveGuest):
+        places, requests = {**places, step.guest: PLACES[step.place]}, situation.past
+    translated = (it for it in requests if isinstance(it, Request) and it.via != Via.DIRECT)
+    return places, [(it.source, situation.end_at(it.target)) for it in translated]
 
 
 def firewall_rejects_on_the_second_bridge(situation: Situation, step: Step) -> bool:
