@@ -35,6 +35,7 @@ from tests.plain_switch.steps import (
     NEIGHBOUR_SWITCH,
     AgeBridges,
     BlockVxlan,
+    Change,
     ChangeMac,
     Churn,
     Close,
@@ -57,6 +58,7 @@ from tests.plain_switch.steps import (
     Talk,
     Traffic,
     UseSleeve,
+    changed_end,
 )
 
 TAGGED = (Content.VLAN, Content.QINQ, Content.PRIORITY)
@@ -332,13 +334,27 @@ def has_outlived_twin(situation: Situation, step: Traffic, expected: Observation
 
     Its agents announce addresses again, and its direct paths need neither conntrack nor the bridges' tables.
     """
-    is_disrupted = situation.has_happened(ChangeMac, MoveGuest, MoveAddress, Reattach, FlushConntrack)
     is_lost = not expected.is_complete or not expected.deliveries
     # A closed port's refusal also shows that the packet has arrived, and so does the reset that a step has sent.
     arrival = "ECONNRESET" if isinstance(step, Close) and step.is_reset else "ECONNREFUSED"
     has_arrived = not expected.sightings and any(sighting.what == arrival for sighting in seen.sightings)
     has_more = seen.deliveries > expected.deliveries or has_arrived
-    return is_disrupted and not isinstance(step, Multicast) and is_lost and has_more
+    return is_lost and has_more and _is_disrupted(situation, step)
+
+
+def _is_disrupted(situation: Situation, step: Traffic) -> bool:
+    """Return whether an event has concerned the ends of a step. Between other ends, a delivery may be a leak."""
+    if isinstance(step, Multicast):
+        return False
+    if situation.has_happened(FlushConntrack):
+        return True
+    ends = situation.ends_of(step)
+    # A guest's ARP request does not reach its own container, but the announcements after a change complete the entry.
+    has_own_guest = any(guest in ends for name in ends for guest in situation.guests_in(name))
+    if has_own_guest and situation.has_happened(Change):
+        return True
+    changed = (FLOATING if isinstance(past, MoveAddress) else changed_end(past) for past in situation.past)
+    return any(name in ends for name in changed)
 
 
 # -- Frames that bystanders overhear ---------------------------------------------------------------------------------

@@ -63,7 +63,7 @@ class Draft:
     def pair(self) -> list[str]:
         if self.only_pair:
             return list(self.only_pair)
-        changed = [name for step in self.situation.past[-AFTERMATH_STEPS:] if (name := _changed_end(step))]
+        changed = [name for step in self.situation.past[-AFTERMATH_STEPS:] if (name := steps.changed_end(step))]
         if not changed or self.dice.chance(0.2):
             return self.dice.sample(self.cast, 2)
         pair = [changed[-1], self.member([name for name in self.cast if name != changed[-1]])]
@@ -97,17 +97,6 @@ def possible_places(dice: Dice, *, has_policy: bool) -> list[str]:
     """Under a policy, a container may not send for a guest, and the twin cannot judge a macvlan on its bridge."""
     links = [Link.PORT, Link.LAN] if has_policy else list(Link)
     return [name for name, place in PLACES.items() if place.link in (dice.unmuted(links) or links)]
-
-
-def _changed_end(step: Step) -> str:
-    match step:
-        case steps.MoveGuest():
-            return step.guest
-        case steps.ChangeMac() | steps.Flap() | steps.Reattach():
-            return step.container
-        case steps.MoveAddress():
-            return step.holder
-    return ""
 
 
 def _rules(dice: Dice, cast: Sequence[str]) -> tuple[Rule, ...]:

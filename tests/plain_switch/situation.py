@@ -140,6 +140,18 @@ class Situation:
         """Return the end that has a target's address; empty if there is none."""
         return self.holder if target == FLOATING else target
 
+    def ends_of(self, step: Step) -> set[str]:
+        """Return the ends that may take part in a step's traffic, and `FLOATING` if it may use that address."""
+        match step:
+            case Talk() | Shutdown() | Close():
+                return self.ends_of(self.connections[step.connection])
+            case Request() | Frame():
+                return {step.source, step.target, self.end_at(step.target)} - {""}
+            case Push():
+                served = (it for it in self.past if isinstance(it, Datagram) and it.target in (step.source, FLOATING))
+                return {step.source}.union(*map(self.ends_of, served))
+        return set()
+
     def place_of(self, target: str) -> Place | None:
         """Return where a target is, if it is a guest."""
         return self.places.get(self.end_at(target))

@@ -276,6 +276,18 @@ class BlockVxlan(Change):
 Step = Traffic | Event
 
 
+def changed_end(step: Step) -> str:
+    """Return the end whose interface or addresses a step changes; empty if there is none."""
+    match step:
+        case MoveGuest():
+            return step.guest
+        case ChangeMac() | Flap() | Reattach():
+            return step.container
+        case MoveAddress():
+            return step.holder
+    return ""
+
+
 @dataclass(frozen=True, slots=True)
 class Setup:
     """How the hosts are started."""
