@@ -212,6 +212,19 @@ def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -
     return is_nested[0] != is_nested[1] and any(step.guest in clash for clash in direct & translated)
 
 
+def conntrack_has_not_seen_direct_connections(situation: Situation, step: Step) -> bool:
+    """It first sees one when a guest has moved to a plain port. It picks up data, but finds a FIN or RST `invalid`."""
+    if not situation.story.drops_invalid or not isinstance(step, Shutdown | Close):
+        return False
+    ends = situation.ends_of(step)
+    for past in reversed(situation.past):
+        if isinstance(past, Connect | Talk) and past.connection == step.connection:
+            break
+        if isinstance(past, MoveGuest) and past.guest in ends and PLACES[past.place].link != Link.NESTED:
+            return True
+    return False
+
+
 def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
     """The twin's gateway of the outside may have seen a flow pass to the other gateway, and would not masquerade it."""
     if not isinstance(step, Datagram) or step.source != OUTSIDE:
@@ -280,6 +293,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     host_calls_its_own_floating_address,
     peers_mix_services_and_addresses,
     moved_ports_stay_with_their_kind_of_port,
+    conntrack_has_not_seen_direct_connections,
     twin_tracks_what_it_only_bridges,
     conntrack_sees_a_detour_twice,
     replies_need_the_hosts_neighbour_entry,
