@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 import pytest
@@ -148,6 +149,31 @@ def test_packets_that_are_routed_from_outside_are_not_flooded(world: GuestWorld)
         assert bystander.overheard() == []
     finally:
         bystander.close()
+
+
+@pytest.mark.parametrize("parent", ["10.32.0.3", REMOTE], ids=["local container", "remote container"])
+def test_endpoint_of_a_service_sends_first_after_it_has_migrated(parent: str) -> None:
+    world = GuestWorld(is_linked=False)
+    try:
+        world.set_neighbours("reachable")
+        world.set_listeners(Listener("udp", "", PORTS[GUEST], ((GUEST, 8001),)))
+        server = world.guest.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+        with server, world.open(world.containers[LOCAL], GATEWAY, PORTS[GUEST], "udp") as client:
+            for sock in (server, client):
+                sock.settimeout(10)
+            server.bind(("", 8001))
+            client.send(b"request")
+            _, client_address = server.recvfrom(100)
+            mac = world.guest.sh("ip", "-brief", "link", "show", "ethwe").stdout.split()[2]
+            ip(world.guest, "link del ethwe")
+            link = f"name ethwe address {mac} netns {world.guest.name}"
+            ip(world.containers[parent], f"link add link ethwe {link} type macvlan")
+            ip(world.guest, f"address add {GUEST}/12 dev ethwe", "link set ethwe up")
+            server.sendto(b"response", client_address)
+            # The connected client accepts it only from the service's address.
+            assert client.recv(100) == b"response"
+    finally:
+        world.remove()
 
 
 def test_rules_for_a_linked_bridge_exist_only_with_one_and_are_repaired() -> None:
