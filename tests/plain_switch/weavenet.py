@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from tests.plain_switch import policy_rules
@@ -57,6 +57,7 @@ table ip lan {{ chain input {{ type filter hook input priority 0
 }}; }}
 """
 """Linux accepts a broadcast on each of a host's bridges. The twin's second bridge is not on the host."""
+CHILD_TCP_BUCKETS = "ipv4/tcp_child_ehash_entries"
 DOCKER_MTU_TIMEOUT_S = 3.0
 """How long Docker's pairs get to follow a new MTU. A story shows what breaks if they do not."""
 
@@ -87,7 +88,8 @@ class Weavenet(Network):
 
     def create_namespace(self, name: str) -> Namespace:
         if name in HOSTS:
-            machine = AgentHost(self._folder / name, name, self._command, has_tiny_maps=self.setup.has_tiny_maps)
+            with _small_tcp_tables():
+                machine = AgentHost(self._folder / name, name, self._command, has_tiny_maps=self.setup.has_tiny_maps)
             self.cleanup.callback(machine.power_off)
             self._machines[name] = machine
             return Namespace(name, machine.network)
@@ -252,6 +254,18 @@ class Weavenet(Network):
                 continue
             with suppress(AssertionError):
                 eventually(lambda name=name: self[name].mtu_of(INTERFACE) == self.mtu, timeout_s=DOCKER_MTU_TIMEOUT_S)
+
+
+@contextmanager
+def _small_tcp_tables() -> Iterator[None]:
+    """Give the namespaces that this thread creates their own TCP hash tables, if the kernel can (since Linux 6.1).
+
+    An agent with exports keeps reading `/proc/net/tcp`, which would otherwise walk the whole machine's table.
+    """
+    with closing(Namespace("parent")) as parent, parent.entered():
+        if Path("/proc/sys/net", CHILD_TCP_BUCKETS).exists():
+            parent.sysctl({CHILD_TCP_BUCKETS: 1024})
+        yield
 
 
 def _path_of(container: str) -> str:
