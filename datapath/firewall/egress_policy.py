@@ -222,7 +222,9 @@ def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str
         ("unknown", "goto refused"),
     ]
     chains["leaving"] = [("to containers", f'oifname "{bridge}" accept'), ("answers", "ct direction reply accept")]
-    chains["leaving"] += [*networks, *sources]
+    # br_netfilter also shows this chain what a linked bridge forwards. A routed packet has a lower hop limit.
+    discovery = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 hoplimit 255 accept"
+    chains["leaving"] += [("neighbour discovery", discovery), *networks, *sources]
     vouch = f"meta mark set meta mark | {VOUCHED}"
     chains["vouch"] = [
         ("answers", f"ct state established ct direction reply {vouch}"),

@@ -9,13 +9,14 @@ import pytest
 
 from core.kernel.nat_objects import Listener, NatRules, Services
 from core.kernel.objects import Verb
-from core.kernel.policy_objects import ANY_CLASS, EgressFirewall, EgressRules, PolicyChange, PolicyPort, SetId
+from core.kernel.policy_objects import ANY_CLASS, NO_SET, EgressFirewall, EgressRules, PolicyChange, PolicyPort, SetId
 from datapath.firewall import nftables
 from tests.kernel.bystander import Bystander
 from tests.kernel.datapath_world import Namespace, ip
 from tests.kernel.policy_world import TCP, rule
 from tests.kernel.services_world import GATEWAY, RANGE, World, exchange
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 LOCAL, REMOTE, GUEST = "10.32.0.1", "10.32.0.2", "10.32.0.50"
@@ -223,6 +224,23 @@ def test_connection_to_the_linked_bridges_own_address_is_tracked() -> None:
         # Otherwise our bridge would answer the ARP request too.
         assert world.a.sh("sysctl", "-qw", "net.ipv4.conf.weave.arp_ignore=1").returncode == 0
         assert world.containers[LOCAL].sh("ping", "-c1", "-w10", "192.168.7.1").returncode == 0
+    finally:
+        world.remove()
+
+
+def test_egress_policy_lets_a_container_find_a_guest_by_neighbour_discovery() -> None:
+    own, guests = "fd00:32::1", "fd00:32::50"
+    world = GuestWorld(is_linked=True)
+    try:
+        client = world.containers[LOCAL]
+        assert world.a.sh("sysctl", "-qw", "net.bridge.bridge-nf-call-ip6tables=1").returncode == 0
+        ip(world.guest, f"address add {guests}/64 dev ethwe nodad")
+        world.serve(world.guest, guests, 8000)
+        sources = ((LOCAL, SetId(7)), (own, SetId(7)))
+        firewall = EgressFirewall((RANGE, "fd00:32::/64"), sources, (EgressRules(SetId(7), ()),))
+        port = PolicyPort(client.name, "ethwe", "vethwepl0000001", NO_SET, SetId(7), (LOCAL, own))
+        world.a.create(firewall, PolicyChange((rule(7, ANY_CLASS, TCP),), ()), port)
+        eventually(lambda: world.query(client, guests, 8000) == (guests, own), "a connection to the guest")
     finally:
         world.remove()
 
