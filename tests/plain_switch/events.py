@@ -35,7 +35,6 @@ from tests.plain_switch.traffic.frames import announce
 
 MAC_VARIANTS = 4
 CHURN_PORTS = range(40_000, 65_535)
-FLOATING_SUFFIX = {4: "/32", 6: "/128"}
 FORGET_PATH_MTUS = {"ipv4/route/flush": 1, "ipv6/route/flush": 1}
 
 
@@ -133,7 +132,7 @@ def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
 
 
 def _remove_guest(stage: Stage, guest: str) -> None:
-    stage.network[guest].ip(f"link del {INTERFACE}")
+    kernel.delete_link(stage.network[guest], INTERFACE)
     del stage.places[guest], stage.macs[guest]
     if stage.holder == guest:
         stage.holder = ""
@@ -143,8 +142,8 @@ def _move_address(stage: Stage, step: steps.MoveAddress) -> None:
     _release_floating_address(stage)
     stage.holder = step.holder
     # A deprecated address is never the source of the holder's own connections.
-    commands = (f"addr add {address} preferred_lft 0" for address in _floating_addresses(step.holder))
-    stage.network[step.holder].ip(*commands)
+    for address in _floating_addresses(step.holder):
+        kernel.add_deprecated_address(stage.network[step.holder], device_of(step.holder), address)
     stage.network.wait_for_addresses(step.holder)
     if step.is_announced:
         announce(stage, step.holder, FLOATING)
@@ -152,12 +151,13 @@ def _move_address(stage: Stage, step: steps.MoveAddress) -> None:
 
 def _release_floating_address(stage: Stage) -> None:
     if stage.holder:
-        stage.network[stage.holder].ip(*(f"addr del {address}" for address in _floating_addresses(stage.holder)))
+        for address in _floating_addresses(stage.holder):
+            kernel.delete_address(stage.network[stage.holder], device_of(stage.holder), address)
         stage.holder = ""
 
 
 def _floating_addresses(holder: str) -> list[str]:
-    return [f"{address_of(FLOATING, v)}{FLOATING_SUFFIX[v]} dev {device_of(holder)}" for v in ENDS[holder].versions]
+    return [address_of(FLOATING, version) for version in ENDS[holder].versions]
 
 
 def _flap(stage: Stage, step: steps.Flap) -> None:

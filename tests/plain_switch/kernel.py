@@ -10,10 +10,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from datapath.netlink import client
+from datapath.netlink.interfaces import IFA_LOCAL, IFADDRMSG
 from tests.plain_switch.namespace import Namespace
 
 NETLINK_NETFILTER = 12
-RTM_NEWLINK, RTM_NEWNEIGH, RTM_DELNEIGH, RTM_GETNEIGH, CONNTRACK_DELETE = 16, 28, 29, 30, 0x102
+RTM_NEWLINK, RTM_DELLINK, RTM_NEWADDR, RTM_DELADDR, RTM_GETADDR = 16, 17, 20, 21, 22
+RTM_NEWNEIGH, RTM_DELNEIGH, RTM_GETNEIGH, CONNTRACK_DELETE = 28, 29, 30, 0x102
+IFA_CACHEINFO, IFA_F_TENTATIVE, FOR_EVER = 6, 0x40, 0xFFFF_FFFF
 NLM_F_CREATE_OR_REPLACE = 0x500
 NDA_DST, NDA_LLADDR, NUD_STALE, NUD_NOARP = 1, 2, 0x04, 0x40
 NEIGHBOUR_HEADER = struct.Struct("=B3xiHBx")
@@ -61,6 +64,35 @@ def add_neighbours(namespace: Namespace, device: str, neighbours: Iterable[Neigh
             client.do(socket.NETLINK_ROUTE, RTM_NEWNEIGH, NLM_F_CREATE_OR_REPLACE, header + values)
 
 
+def delete_link(namespace: Namespace, device: str) -> None:
+    """Do what `ip link del DEVICE` does."""
+    header = INDEX_HEADER.pack(namespace.index_of(device)) + bytes(4)
+    with namespace.entered():
+        client.do(socket.NETLINK_ROUTE, RTM_DELLINK, 0, header)
+
+
+def add_deprecated_address(namespace: Namespace, device: str, address: str) -> None:
+    """Do what `ip addr add ADDRESS dev DEVICE preferred_lft 0` does."""
+    lifetimes = client.attribute(IFA_CACHEINFO, struct.pack("=II8x", 0, FOR_EVER))
+    message = _address_message(namespace, device, address) + lifetimes
+    with namespace.entered():
+        client.do(socket.NETLINK_ROUTE, RTM_NEWADDR, NLM_F_CREATE_OR_REPLACE, message)
+
+
+def delete_address(namespace: Namespace, device: str, address: str) -> None:
+    """Do what `ip addr del ADDRESS dev DEVICE` does."""
+    message = _address_message(namespace, device, address)
+    with namespace.entered():
+        client.do(socket.NETLINK_ROUTE, RTM_DELADDR, 0, message)
+
+
+def has_tentative_address(namespace: Namespace, index: int) -> bool:
+    with namespace.entered():
+        entries = client.dump(socket.NETLINK_ROUTE, RTM_GETADDR, IFADDRMSG.pack(socket.AF_INET6, 0, 0, 0, 0)).bodies
+    headers = map(IFADDRMSG.unpack_from, entries)
+    return any(owner == index and flags & IFA_F_TENTATIVE for _, _, flags, _, owner in headers)
+
+
 def flush_bridge(namespace: Namespace, bridge: str) -> None:
     """Do what `ip link set BRIDGE type bridge fdb_flush` does."""
     flush = client.nested(IFLA_INFO_DATA, client.attribute(IFLA_BR_FDB_FLUSH, b""))
@@ -84,6 +116,13 @@ def set_offloads(namespace: Namespace, device: str, *, is_segmenting: bool) -> N
             value = array.array("I", (command, is_on))
             request = struct.pack("16sP", device.encode(), value.buffer_info()[0])
             fcntl.ioctl(sock, SIOCETHTOOL, request.ljust(IFREQ_SIZE, b"\0"))
+
+
+def _address_message(namespace: Namespace, device: str, address: str) -> bytes:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    packed = socket.inet_pton(family, address)
+    header = IFADDRMSG.pack(family, 8 * len(packed), 0, 0, namespace.index_of(device))
+    return header + client.attribute(IFA_LOCAL, packed)
 
 
 def _neighbour_entries(namespace: Namespace, device: str) -> list[bytes]:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from datapath.netlink import interfaces
 from datapath.netns import CLONE_NEWNET, setns, unshare
 from tests.support.timeouts import TIMEOUT_S
 
@@ -65,8 +66,15 @@ class Namespace:
         with self.entered():
             return socket.if_nametoindex(device)
 
+    def link(self, device: str) -> interfaces.Interface:
+        """Read a link, which makes the kernel handle a change of its carrier at once, instead of within a second."""
+        with self.entered():
+            link = interfaces.find(device)
+        assert link is not None, f"{self.name} has no interface {device}"
+        return link
+
     def mtu_of(self, device: str) -> int:
-        return int(self.ip(f"link show dev {device}").partition(" mtu ")[2].split()[0])
+        return self.link(device).mtu
 
 
 @contextmanager

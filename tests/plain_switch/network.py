@@ -5,12 +5,13 @@ Timers are replaced with events. Nothing sends by itself, and neighbour entries 
 
 from __future__ import annotations
 
+import socket
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack
 
-from tests.plain_switch import host_rules
+from tests.plain_switch import host_rules, kernel
 from tests.plain_switch.layout import (
     BEHIND_ROUTER,
     BRIDGE,
@@ -73,6 +74,7 @@ ROUTED_MTU = 1280
 """Lower than any MTU of the overlay, so that the router sends ICMP errors."""
 FIRST_ADDRESS_OFFSET = 100
 SHORT_POLL_S = 0.002
+BR_STATE_FORWARDING = 3
 
 
 def bridge_netfilter(*, is_on: bool) -> dict[str, int]:
@@ -159,13 +161,8 @@ class Network(ABC):
         self[name].ip(*(f"route replace {route}" for route in routes))
 
     def wait_for_addresses(self, name: str, device: str = "") -> None:
-        """Reading the link makes the kernel handle a change of carrier at once, instead of within a second.
-
-        That needs a process of its own: after `link show`, a batch of `ip` no longer lists addresses.
-        """
-        device = device or device_of(name)
-        self[name].ip(f"link show dev {device}")
-        soon(lambda: not self[name].ip(f"addr show dev {device} tentative"), f"the addresses of {name}")
+        index = self[name].link(device or device_of(name)).index
+        soon(lambda: not kernel.has_tentative_address(self[name], index), f"the addresses of {name}")
 
     def raise_interface(self, name: str) -> None:
         self[name].ip(f"link set {INTERFACE} up", *(f"addr add {cidr} dev {INTERFACE}" for cidr in cidrs_of(name)))
@@ -180,13 +177,13 @@ class Network(ABC):
         return f"to-{name}"
 
     def wait_for_port(self, owner: str, port: str) -> None:
-        soon(lambda: "state forwarding" in self[owner].ip(*[f"link show dev {port}"] * 2), f"{port} on {owner}")
+        soon(lambda: self[owner].link(port).port_state == BR_STATE_FORWARDING, f"{port} on {owner}")
 
     def host_end_of(self, container: str) -> str:
         """Return the name of a container's port on its host's bridge."""
-        index = self[container].ip(f"link show dev {INTERFACE}").partition("@if")[2].partition(":")[0]
-        lines = self[ENDS[container].host].run("ip", "-oneline", "link").splitlines()
-        return next(line.split()[1].partition("@")[0] for line in lines if line.startswith(f"{index}:"))
+        index = self[container].link(INTERFACE).peer
+        with self[ENDS[container].host].entered():
+            return socket.if_indextoname(index)
 
     def attach_containers(self, host: str) -> None:
         for container in containers_on(host):
