@@ -116,7 +116,8 @@ def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
     stage.places[guest], mac = step.place, _take_mac(stage, guest, 1)
     if place.link in (Link.NESTED, Link.MACVLAN):
         parent = place.container or place.host
-        link = f"name {INTERFACE} address {mac} netns {network[guest].path}"
+        # A macvlan's multicast filter is a hash with a seed of its own, so it would pass other groups by chance.
+        link = f"name {INTERFACE} address {mac} allmulticast on netns {network[guest].path}"
         network[parent].ip(f"link add link {device_of(parent)} {link} type macvlan mode bridge")
         network.raise_interface(guest)
     else:
