@@ -277,6 +277,14 @@ def policies_guess_the_server_by_its_port(situation: Situation, step: Step) -> b
     return is_first_policy and any(connect.port == Port.HIGH_SERVER for connect in situation.connections.values())
 
 
+def nat_chooses_its_own_ports(situation: Situation, step: Step) -> bool:
+    """After a flush, a packet for a masqueraded client reaches the host's own socket if NAT has kept the port."""
+    if not isinstance(step, Push):
+        return False
+    clients = situation.ends_of(step) - {step.source}
+    return len(clients) > 1 and any(FlushConntrack(host) in situation.past for host in EXPOSED if host in clients)
+
+
 def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> bool:
     """A flush makes the twin forget who has opened a connection. weavenet keeps that in its own maps."""
     has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
@@ -300,6 +308,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     tagged_frames_from_a_host,
     full_maps_forget_udp,
     policies_guess_the_server_by_its_port,
+    nat_chooses_its_own_ports,
     conntrack_holds_the_twins_policy_state,
 )
 
