@@ -277,6 +277,29 @@ def policies_guess_the_server_by_its_port(situation: Situation, step: Step) -> b
     return is_first_policy and any(connect.port == Port.HIGH_SERVER for connect in situation.connections.values())
 
 
+def replies_through_conntrack_outlive_their_policy(situation: Situation, step: Step) -> bool:
+    """A new policy stops such a connection's requests. The programs allow what the host's conntrack calls a reply."""
+    last_policy = max((at for at, past in enumerate(situation.past) if isinstance(past, SetPolicy)), default=0)
+    older = [past for past in situation.past[:last_policy] if isinstance(past, Datagram | Connect)]
+    return any(_passes_conntrack(situation, request) and _is_lone_reply(situation, step, request) for request in older)
+
+
+def _passes_conntrack(situation: Situation, request: Request) -> bool:
+    ends = situation.ends_of(request)
+    has_plain_port = situation.story.has_bridge_netfilter and any(name in situation.places for name in ends)
+    return request.via != Via.DIRECT or OUTSIDE in ends or has_plain_port
+
+
+def _is_lone_reply(situation: Situation, step: Step, request: Datagram | Connect) -> bool:
+    """Return whether a step is from a request's server, and succeeds without a packet from its client."""
+    if isinstance(request, Connect):
+        is_one_way = isinstance(step, Shutdown | Close) or request.connection in situation.shutdowns
+        is_own = isinstance(step, Talk | Shutdown | Close) and step.connection == request.connection
+        return is_own and is_one_way and step.is_from_server
+    is_reverse = isinstance(step, Datagram) and _sockets(step) == _sockets(request)
+    return (is_reverse or isinstance(step, Push)) and step.source == request.target
+
+
 def nat_chooses_its_own_ports(situation: Situation, step: Step) -> bool:
     """After a flush, a packet for a masqueraded client reaches the host's own socket if NAT has kept the port."""
     if not isinstance(step, Push):
@@ -308,6 +331,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     tagged_frames_from_a_host,
     full_maps_forget_udp,
     policies_guess_the_server_by_its_port,
+    replies_through_conntrack_outlive_their_policy,
     nat_chooses_its_own_ports,
     conntrack_holds_the_twins_policy_state,
 )
