@@ -13,6 +13,7 @@ from core.kernel.policy_objects import ANY_CLASS, NO_SET, EgressFirewall, Egress
 from datapath.firewall import nftables
 from tests.kernel.bystander import Bystander
 from tests.kernel.datapath_world import Namespace, ip
+from tests.kernel.kube_proxy_rules import MASQUERADE
 from tests.kernel.policy_world import TCP, rule
 from tests.kernel.services_world import GATEWAY, RANGE, World, exchange
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -102,6 +103,20 @@ def test_guest_uses_a_service(world: GuestWorld, server: str, state: str) -> Non
 def test_guest_is_the_endpoint_of_a_service(world: GuestWorld, client: str, source: str, state: str) -> None:
     world.set_neighbours(state)
     assert world.converse(world.containers[client], GATEWAY, PORTS[GUEST]) == [(GUEST, source)] * 4
+
+
+def test_kube_proxys_mark_does_not_reach_the_tunnel_on_a_flooded_frame(world: GuestWorld) -> None:
+    script = f"""table ip watch {{ counter marked {{ }}
+        chain marks {{ type nat hook prerouting priority -120; ip saddr {GUEST} mark set mark | {MASQUERADE}; }}
+        chain outer {{ type filter hook output priority 0; meta mark & {MASQUERADE} != 0 counter name marked; }}; }}"""
+    world.set_neighbours("reachable")
+    ip(world.a, "link set vxlan-6784 type bridge_slave fdb_flush")
+    assert world.a.sh("nft", script).returncode == 0
+    try:
+        assert world.query(world.guest, GATEWAY, PORTS[REMOTE], "udp") == (REMOTE, GATEWAY)
+        assert "packets 0 " in world.a.sh("nft", "list", "counter", "ip", "watch", "marked").stdout
+    finally:
+        world.a.sh("nft", "delete", "table", "ip", "watch")
 
 
 def test_guest_uses_an_import(world: GuestWorld) -> None:
