@@ -200,16 +200,26 @@ def _sockets(datagram: Datagram) -> tuple[int, set[tuple[str, Port]]]:
 
 
 def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -> bool:
-    """A clash is resolved by the eBPF programs for a guest in a container, and by NAT for one on the bridge."""
-    if not isinstance(step, MoveGuest):
+    """A clash is resolved by the eBPF programs of the client's host for a guest in a container, and otherwise by NAT.
+
+    Neither takes over what the other has recorded before a migration.
+    """
+    if not isinstance(step, MoveGuest | Datagram | Connect):
         return False
-    is_nested = [place.link == Link.NESTED for place in (situation.places[step.guest], PLACES[step.place])]
-    requests = [past for past in situation.past if isinstance(past, Datagram | Connect)]
-    direct, translated = (
-        {(it.source, it.target, it.source_port, it.port) for it in requests if (it.via == Via.DIRECT) == is_direct}
-        for is_direct in (True, False)
-    )
-    return is_nested[0] != is_nested[1] and any(step.guest in clash for clash in direct & translated)
+    places = {guest: PLACES[place] for guest, place in situation.story.places}
+    direct, translated, migrated = set(), set(), set()
+    for past in (*situation.past, step):
+        if isinstance(past, Datagram | Connect):
+            key = past.source, past.target, past.source_port, past.port, past.version, type(past)
+            (direct if past.via == Via.DIRECT else translated).add(key)
+        elif isinstance(past, MoveGuest):
+            old, places[past.guest] = places[past.guest], PLACES[past.place]
+            was_nested, is_nested = old.link == Link.NESTED, places[past.guest].link == Link.NESTED
+            if was_nested != is_nested:
+                migrated |= {key for key in direct | translated if past.guest in key[:2]}
+            elif is_nested and old.host != places[past.guest].host:
+                migrated |= {key for key in direct & translated if past.guest == key[0]}
+    return bool(direct & translated & migrated)
 
 
 def conntrack_has_not_seen_direct_connections(situation: Situation, step: Step) -> bool:
