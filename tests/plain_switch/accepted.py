@@ -49,9 +49,11 @@ from tests.plain_switch.steps import (
     MoveGuest,
     Multicast,
     Ping,
+    Policy,
     Push,
     Reattach,
     Request,
+    Rule,
     SetPolicy,
     Shutdown,
     Step,
@@ -291,7 +293,24 @@ def replies_through_conntrack_outlive_their_policy(situation: Situation, step: S
     """A new policy stops such a connection's requests. The programs allow what the host's conntrack calls a reply."""
     last_policy = max((at for at, past in enumerate(situation.past) if isinstance(past, SetPolicy)), default=0)
     older = [past for past in situation.past[:last_policy] if isinstance(past, Datagram | Connect)]
-    return any(_passes_conntrack(situation, request) and _is_lone_reply(situation, step, request) for request in older)
+    return any(
+        _is_lone_reply(situation, step, it) and _passes_conntrack(situation, it) and _may_be_denied(situation, it)
+        for it in older
+    )
+
+
+def _may_be_denied(situation: Situation, request: Request) -> bool:
+    """Return False if the policy plainly allows a request, as by a rule that names the peer and no protocol."""
+    policy, client = situation.policy or Policy(), ENDS[request.source]
+    is_local = client.host == client.gateway and request.via != Via.NODE_PORT
+    keeps_source = is_local or (request.via == Via.DIRECT and request.source != OUTSIDE)
+    may_send = _names(policy.egress, request.target) and request.target not in policy.denied
+    may_receive = _names(policy.ingress, request.source if keeps_source else client.gateway)
+    return (request.source in CONTAINERS and not may_send) or (request.target in CONTAINERS and not may_receive)
+
+
+def _names(rules: tuple[Rule, ...] | None, peer: str) -> bool:
+    return rules is None or any(peer in rule.peers and not rule.protocol for rule in rules)
 
 
 def _passes_conntrack(situation: Situation, request: Request) -> bool:

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.plain_switch import story_file
+from tests.plain_switch import accepted, story_file
 from tests.plain_switch.generate import generate
 from tests.plain_switch.search import Search
+from tests.plain_switch.situation import Situation
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -32,6 +33,14 @@ def by_hosts(name: str) -> tuple[str, int, str]:
 def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Search]:
     with Search(Path(sys.executable).with_name("weave"), tmp_path_factory.mktemp("logs")) as search:
         yield search
+
+
+@pytest.mark.parametrize("name", sorted(name for name in STORIES if not name.startswith("seed")))
+def test_no_accepted_difference_skips_a_step_of_a_stored_story(name: str) -> None:
+    situation = Situation(STORIES[name])
+    for step in STORIES[name].steps:
+        assert accepted.is_playable(situation, step), story_file.describe(step)
+        situation.advance(step)
 
 
 @pytest.mark.parametrize("name", sorted(STORIES, key=by_hosts))
