@@ -248,6 +248,16 @@ def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
     return has_called and ENDS[server].gateway != ENDS[OUTSIDE].gateway
 
 
+def twin_takes_a_clashing_ping_for_translated(situation: Situation, step: Step) -> bool:
+    """NAT changes such a ping's identifier as DNAT, so the twin lets it return through the port on which it came."""
+    if not isinstance(step, Ping) or step.via != Via.DIRECT:
+        return False
+    ends = situation.ends_of(step) - {FLOATING}
+    ports = {situation.places[name].container or name if name in situation.places else name for name in ends}
+    translated = (past for past in situation.past if isinstance(past, Ping) and past.via != Via.DIRECT)
+    return len(ports) == 1 and any((past.source, past.target) == (step.source, step.target) for past in translated)
+
+
 def conntrack_sees_a_detour_twice(situation: Situation, step: Step) -> bool:
     """A router that has lost the floating address forwards its packets over the same bridge, which upsets the twin."""
     return isinstance(step, MoveAddress) and not step.is_announced and situation.holder in (ROUTER, *EXPOSED)
@@ -355,6 +365,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     moved_ports_stay_with_their_kind_of_port,
     conntrack_has_not_seen_direct_connections,
     twin_tracks_what_it_only_bridges,
+    twin_takes_a_clashing_ping_for_translated,
     conntrack_sees_a_detour_twice,
     replies_need_the_hosts_neighbour_entry,
     tagged_frames_from_a_host,
