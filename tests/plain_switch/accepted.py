@@ -248,6 +248,21 @@ def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
     return has_called and ENDS[server].gateway != ENDS[OUTSIDE].gateway
 
 
+def twin_translates_flooded_replies(situation: Situation, step: Step) -> bool:
+    """Once a service's client has left its gateway's host, only the twin's flooded replies still pass that host."""
+    if not isinstance(step, Push) or not situation.has_happened(AgeBridges):
+        return False
+    places = {guest: PLACES[place] for guest, place in situation.story.places}
+    clients = []
+    for past in situation.past:
+        if isinstance(past, MoveGuest):
+            places[past.guest] = PLACES[past.place]
+        elif isinstance(past, Datagram) and past.via != Via.DIRECT and past.source in places:
+            is_local = places[past.source].container and places[past.source].host == ENDS[past.source].gateway
+            clients += [past.source] if is_local and past.target in (step.source, FLOATING) else []
+    return any(places[client].host != ENDS[client].gateway for client in clients)
+
+
 def twin_takes_a_clashing_ping_for_translated(situation: Situation, step: Step) -> bool:
     """NAT changes such a ping's identifier as DNAT, so the twin lets it return through the port on which it came."""
     if not isinstance(step, Ping) or step.via != Via.DIRECT:
@@ -365,6 +380,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     moved_ports_stay_with_their_kind_of_port,
     conntrack_has_not_seen_direct_connections,
     twin_tracks_what_it_only_bridges,
+    twin_translates_flooded_replies,
     twin_takes_a_clashing_ping_for_translated,
     conntrack_sees_a_detour_twice,
     replies_need_the_hosts_neighbour_entry,
