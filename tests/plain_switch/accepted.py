@@ -19,6 +19,7 @@ from tests.plain_switch.layout import (
     EXPOSED,
     FLOATING,
     HOSTS,
+    MAIN,
     OUTSIDE,
     PLACES,
     ROUTER,
@@ -34,8 +35,10 @@ from tests.plain_switch.steps import (
     NEIGHBOUR_SWITCH,
     AgeBridges,
     BlockVxlan,
+    Change,
     ChangeMac,
     Churn,
+    Close,
     Connect,
     Content,
     Datagram,
@@ -45,13 +48,19 @@ from tests.plain_switch.steps import (
     MoveAddress,
     MoveGuest,
     Multicast,
+    Ping,
+    Policy,
     Push,
     Reattach,
     Request,
+    Rule,
     SetPolicy,
+    Shutdown,
     Step,
+    Talk,
     Traffic,
     UseSleeve,
+    changed_end,
 )
 
 TAGGED = (Content.VLAN, Content.QINQ, Content.PRIORITY)
@@ -81,6 +90,45 @@ def macs_do_not_age(situation: Situation, step: Step) -> bool:
     return has_silent_move and any(isinstance(other, AgeBridges | Flap | Reattach) for other in story)
 
 
+def unicast_teaches_only_two_hosts(situation: Situation, step: Step) -> bool:
+    """A core switch learns a silent move from any frame that crosses it, and then finds the guest for all hosts.
+
+    On weavenet, a unicast frame teaches only the hosts of its sender and its receiver.
+    """
+    for guest, at in situation.silent_moves.items():
+        move, *later = situation.past[at:]
+        sent = [past for past in later if isinstance(past, Datagram | Ping | Frame) and past.source == guest]
+        if not move.keeps_neighbours and not any(isinstance(past, Frame) for past in sent):
+            continue
+        # Between two guests, a frame may pass only the bridge.
+        receivers = [past.target for past in sent if _is_direct(past) and past.target in (*CONTAINERS, *EXPOSED)]
+        taught = [situation.host_of(end) for name in receivers if MAIN in ENDS[name].subnets for end in (guest, name)]
+        if _may_need_other_hosts(situation, step, guest, taught):
+            return True
+    return False
+
+
+def _may_need_other_hosts(situation: Situation, step: Step, guest: str, hosts: list[str]) -> bool:
+    """Return whether a step may send to a guest from another host than these, without first teaching that host."""
+    if isinstance(step, Talk | Shutdown | Close):
+        request = situation.connections[step.connection]
+        ends = (request.source, request.target)[:: -1 if step.is_from_server else 1]
+    elif isinstance(step, Request | Frame | Churn):
+        request, ends = step, (step.source, step.target)
+    else:
+        return isinstance(step, Push)
+    sender, receiver = map(situation.end_at, ends)
+    if guest not in (sender, receiver):
+        return False
+    if not _is_direct(request) or any(name in ENDS and not situation.is_on_segment(name) for name in ends):
+        return True
+    return receiver == guest and (not sender or situation.host_of(sender) not in hosts)
+
+
+def _is_direct(step: Step) -> bool:
+    return isinstance(step, Frame) or (isinstance(step, Request) and step.via == Via.DIRECT)
+
+
 def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
     """A macvlan of a bridge adds its address to that bridge's table. weavenet learns of a move only from a frame."""
     return isinstance(step, MoveGuest) and not step.is_announced and PLACES[step.place].link == Link.MACVLAN
@@ -88,11 +136,8 @@ def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
 
 def plain_ports_have_no_hairpin_mode(situation: Situation, step: Step) -> bool:
     """With `br_netfilter`, the bridge forwards a translated frame itself, and not to the port on which it came."""
-    places, requests = situation.places, [step]
-    if isinstance(step, MoveGuest):
-        places, requests = {**places, step.guest: PLACES[step.place]}, situation.past
-    translated = (it for it in requests if isinstance(it, Request) and it.via != Via.DIRECT)
-    return any(_share_a_plain_port(places, it.source, situation.end_at(it.target)) for it in translated)
+    places, calls = _translated_calls(situation, step)
+    return any(_share_a_plain_port(places, client, server) for client, server in calls)
 
 
 def _share_a_plain_port(places: dict[str, Place], client: str, server: str) -> bool:
@@ -107,11 +152,23 @@ def plain_ports_need_bridge_netfilter(situation: Situation, step: Step) -> bool:
 
     That is so on a plain switch too, but the twin cannot show it.
     """
-    if situation.story.has_bridge_netfilter or not isinstance(step, Request) or step.via == Via.DIRECT:
+    if situation.story.has_bridge_netfilter:
         return False
-    server = situation.place_of(step.target)
-    is_local = step.source in CONTAINERS and ENDS[step.source].host == ENDS[step.source].gateway
-    return server is not None and server.link != Link.NESTED and is_local and server.host == ENDS[step.source].host
+    places, calls = _translated_calls(situation, step)
+    return any(
+        ENDS[client].host == ENDS[client].gateway == places[server].host and places[server].link != Link.NESTED
+        for client, server in calls
+        if server in places
+    )
+
+
+def _translated_calls(situation: Situation, step: Step) -> tuple[dict[str, Place], list[tuple[str, str]]]:
+    """Return the guests' places after a step, and both ends of each translated request that it makes or moves."""
+    places, requests = situation.places, [step]
+    if isinstance(step, MoveGuest):
+        places, requests = {**places, step.guest: PLACES[step.place]}, situation.past
+    translated = (it for it in requests if isinstance(it, Request) and it.via != Via.DIRECT)
+    return places, [(it.source, situation.end_at(it.target)) for it in translated]
 
 
 def firewall_rejects_on_the_second_bridge(situation: Situation, step: Step) -> bool:
@@ -145,16 +202,39 @@ def _sockets(datagram: Datagram) -> tuple[int, set[tuple[str, Port]]]:
 
 
 def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -> bool:
-    """A clash is resolved by the eBPF programs for a guest in a container, and by NAT for one on the bridge."""
-    if not isinstance(step, MoveGuest):
+    """A clash is resolved by the eBPF programs of the client's host for a guest in a container, and otherwise by NAT.
+
+    Neither takes over what the other has recorded before a migration.
+    """
+    if not isinstance(step, MoveGuest | Datagram | Connect):
         return False
-    is_nested = [place.link == Link.NESTED for place in (situation.places[step.guest], PLACES[step.place])]
-    requests = [past for past in situation.past if isinstance(past, Datagram | Connect)]
-    direct, translated = (
-        {(it.source, it.target, it.source_port, it.port) for it in requests if (it.via == Via.DIRECT) == is_direct}
-        for is_direct in (True, False)
-    )
-    return is_nested[0] != is_nested[1] and any(step.guest in clash for clash in direct & translated)
+    places = {guest: PLACES[place] for guest, place in situation.story.places}
+    direct, translated, migrated = set(), set(), set()
+    for past in (*situation.past, step):
+        if isinstance(past, Datagram | Connect):
+            key = past.source, past.target, past.source_port, past.port, past.version, type(past)
+            (direct if past.via == Via.DIRECT else translated).add(key)
+        elif isinstance(past, MoveGuest):
+            old, places[past.guest] = places[past.guest], PLACES[past.place]
+            was_nested, is_nested = old.link == Link.NESTED, places[past.guest].link == Link.NESTED
+            if was_nested != is_nested:
+                migrated |= {key for key in direct | translated if past.guest in key[:2]}
+            elif is_nested and old.host != places[past.guest].host:
+                migrated |= {key for key in direct & translated if past.guest == key[0]}
+    return bool(direct & translated & migrated)
+
+
+def conntrack_has_not_seen_direct_connections(situation: Situation, step: Step) -> bool:
+    """It first sees one when a guest has moved to a plain port. It picks up data, but finds a FIN or RST `invalid`."""
+    if not situation.story.drops_invalid or not isinstance(step, Shutdown | Close):
+        return False
+    ends = situation.ends_of(step)
+    for past in reversed(situation.past):
+        if isinstance(past, Connect | Talk) and past.connection == step.connection:
+            break
+        if isinstance(past, MoveGuest) and past.guest in ends and PLACES[past.place].link != Link.NESTED:
+            return True
+    return False
 
 
 def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
@@ -166,6 +246,31 @@ def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
         isinstance(past, Datagram) and (past.source, past.target) == (server, OUTSIDE) for past in situation.past
     )
     return has_called and ENDS[server].gateway != ENDS[OUTSIDE].gateway
+
+
+def twin_translates_flooded_replies(situation: Situation, step: Step) -> bool:
+    """Once a service's client has left its gateway's host, only the twin's flooded replies still pass that host."""
+    if not isinstance(step, Push) or not situation.has_happened(AgeBridges):
+        return False
+    places = {guest: PLACES[place] for guest, place in situation.story.places}
+    clients = []
+    for past in situation.past:
+        if isinstance(past, MoveGuest):
+            places[past.guest] = PLACES[past.place]
+        elif isinstance(past, Datagram) and past.via != Via.DIRECT and past.source in places:
+            is_local = places[past.source].container and places[past.source].host == ENDS[past.source].gateway
+            clients += [past.source] if is_local and past.target in (step.source, FLOATING) else []
+    return any(places[client].host != ENDS[client].gateway for client in clients)
+
+
+def twin_takes_a_clashing_ping_for_translated(situation: Situation, step: Step) -> bool:
+    """NAT changes such a ping's identifier as DNAT, so the twin lets it return through the port on which it came."""
+    if not isinstance(step, Ping) or step.via != Via.DIRECT:
+        return False
+    ends = situation.ends_of(step) - {FLOATING}
+    ports = {situation.places[name].container or name if name in situation.places else name for name in ends}
+    translated = (past for past in situation.past if isinstance(past, Ping) and past.via != Via.DIRECT)
+    return len(ports) == 1 and any((past.source, past.target) == (step.source, step.target) for past in translated)
 
 
 def conntrack_sees_a_detour_twice(situation: Situation, step: Step) -> bool:
@@ -209,6 +314,54 @@ def policies_guess_the_server_by_its_port(situation: Situation, step: Step) -> b
     return is_first_policy and any(connect.port == Port.HIGH_SERVER for connect in situation.connections.values())
 
 
+def replies_through_conntrack_outlive_their_policy(situation: Situation, step: Step) -> bool:
+    """A new policy stops such a connection's requests. The programs allow what the host's conntrack calls a reply."""
+    last_policy = max((at for at, past in enumerate(situation.past) if isinstance(past, SetPolicy)), default=0)
+    older = [past for past in situation.past[:last_policy] if isinstance(past, Datagram | Connect)]
+    return any(
+        _is_lone_reply(situation, step, it) and _passes_conntrack(situation, it) and _may_be_denied(situation, it)
+        for it in older
+    )
+
+
+def _may_be_denied(situation: Situation, request: Request) -> bool:
+    """Return False if the policy plainly allows a request, as by a rule that names the peer and no protocol."""
+    policy, client = situation.policy or Policy(), ENDS[request.source]
+    is_local = client.host == client.gateway and request.via != Via.NODE_PORT
+    keeps_source = is_local or (request.via == Via.DIRECT and request.source != OUTSIDE)
+    may_send = _names(policy.egress, request.target) and request.target not in policy.denied
+    may_receive = _names(policy.ingress, request.source if keeps_source else client.gateway)
+    return (request.source in CONTAINERS and not may_send) or (request.target in CONTAINERS and not may_receive)
+
+
+def _names(rules: tuple[Rule, ...] | None, peer: str) -> bool:
+    return rules is None or any(peer in rule.peers and not rule.protocol for rule in rules)
+
+
+def _passes_conntrack(situation: Situation, request: Request) -> bool:
+    ends = situation.ends_of(request)
+    has_plain_port = situation.story.has_bridge_netfilter and any(name in situation.places for name in ends)
+    return request.via != Via.DIRECT or OUTSIDE in ends or has_plain_port
+
+
+def _is_lone_reply(situation: Situation, step: Step, request: Datagram | Connect) -> bool:
+    """Return whether a step is from a request's server, and succeeds without a packet from its client."""
+    if isinstance(request, Connect):
+        is_one_way = isinstance(step, Shutdown | Close) or request.connection in situation.shutdowns
+        is_own = isinstance(step, Talk | Shutdown | Close) and step.connection == request.connection
+        return is_own and is_one_way and step.is_from_server
+    is_reverse = isinstance(step, Datagram) and _sockets(step) == _sockets(request)
+    return (is_reverse or isinstance(step, Push)) and step.source == request.target
+
+
+def nat_chooses_its_own_ports(situation: Situation, step: Step) -> bool:
+    """After a flush, a packet for a masqueraded client reaches the host's own socket if NAT has kept the port."""
+    if not isinstance(step, Push):
+        return False
+    clients = situation.ends_of(step) - {step.source}
+    return len(clients) > 1 and any(FlushConntrack(host) in situation.past for host in EXPOSED if host in clients)
+
+
 def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> bool:
     """A flush makes the twin forget who has opened a connection. weavenet keeps that in its own maps."""
     has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
@@ -217,6 +370,7 @@ def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> 
 
 AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     macs_do_not_age,
+    unicast_teaches_only_two_hosts,
     macvlans_register_without_a_frame,
     plain_ports_have_no_hairpin_mode,
     plain_ports_need_bridge_netfilter,
@@ -224,12 +378,17 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     host_calls_its_own_floating_address,
     peers_mix_services_and_addresses,
     moved_ports_stay_with_their_kind_of_port,
+    conntrack_has_not_seen_direct_connections,
     twin_tracks_what_it_only_bridges,
+    twin_translates_flooded_replies,
+    twin_takes_a_clashing_ping_for_translated,
     conntrack_sees_a_detour_twice,
     replies_need_the_hosts_neighbour_entry,
     tagged_frames_from_a_host,
     full_maps_forget_udp,
     policies_guess_the_server_by_its_port,
+    replies_through_conntrack_outlive_their_policy,
+    nat_chooses_its_own_ports,
     conntrack_holds_the_twins_policy_state,
 )
 
@@ -278,12 +437,27 @@ def has_outlived_twin(situation: Situation, step: Traffic, expected: Observation
 
     Its agents announce addresses again, and its direct paths need neither conntrack nor the bridges' tables.
     """
-    is_disrupted = situation.has_happened(ChangeMac, MoveGuest, MoveAddress, Reattach, FlushConntrack)
     is_lost = not expected.is_complete or not expected.deliveries
-    # A closed port's refusal also shows that the packet has arrived.
-    is_refused = not expected.sightings and any(sighting.what == "ECONNREFUSED" for sighting in seen.sightings)
-    has_more = seen.deliveries > expected.deliveries or is_refused
-    return is_disrupted and not isinstance(step, Multicast) and is_lost and has_more
+    # A closed port's refusal also shows that the packet has arrived, and so does the reset that a step has sent.
+    arrival = "ECONNRESET" if isinstance(step, Close) and step.is_reset else "ECONNREFUSED"
+    has_arrived = not expected.sightings and any(sighting.what == arrival for sighting in seen.sightings)
+    has_more = seen.deliveries > expected.deliveries or has_arrived
+    return is_lost and has_more and _is_disrupted(situation, step)
+
+
+def _is_disrupted(situation: Situation, step: Traffic) -> bool:
+    """Return whether an event has concerned the ends of a step. Between other ends, a delivery may be a leak."""
+    if isinstance(step, Multicast):
+        return False
+    if situation.has_happened(FlushConntrack):
+        return True
+    ends = situation.ends_of(step)
+    # A guest's ARP request does not reach its own container, but the announcements after a change complete the entry.
+    has_own_guest = any(guest in ends for name in ends for guest in situation.guests_in(name))
+    if has_own_guest and situation.has_happened(Change):
+        return True
+    changed = (FLOATING if isinstance(past, MoveAddress) else changed_end(past) for past in situation.past)
+    return any(name in ends for name in changed)
 
 
 # -- Frames that bystanders overhear ---------------------------------------------------------------------------------

@@ -35,7 +35,6 @@ from tests.plain_switch.traffic.frames import announce
 
 MAC_VARIANTS = 4
 CHURN_PORTS = range(40_000, 65_535)
-FLOATING_SUFFIX = {4: "/32", 6: "/128"}
 FORGET_PATH_MTUS = {"ipv4/route/flush": 1, "ipv6/route/flush": 1}
 
 
@@ -111,12 +110,14 @@ def _change_mac(stage: Stage, step: steps.ChangeMac) -> None:
 
 def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
     network, guest, place = stage.network, step.guest, PLACES[step.place]
+    neighbours = kernel.resolved_neighbours(network[guest], INTERFACE) if step.keeps_neighbours else []
     if guest in stage.places:
         _remove_guest(stage, guest)
     stage.places[guest], mac = step.place, _take_mac(stage, guest, 1)
     if place.link in (Link.NESTED, Link.MACVLAN):
         parent = place.container or place.host
-        link = f"name {INTERFACE} address {mac} netns {network[guest].path}"
+        # A macvlan's multicast filter is a hash with a seed of its own, so it would pass other groups by chance.
+        link = f"name {INTERFACE} address {mac} allmulticast on netns {network[guest].path}"
         network[parent].ip(f"link add link {device_of(parent)} {link} type macvlan mode bridge")
         network.raise_interface(guest)
     else:
@@ -125,13 +126,14 @@ def _move_guest(stage: Stage, step: steps.MoveGuest) -> None:
         network.raise_interface(guest)
         network.wait_for_port(owner, network.port_name(guest))
     network.configure(guest)
+    kernel.add_neighbours(network[guest], INTERFACE, neighbours)
     stage.join_groups(guest)
     if step.is_announced:
         announce(stage, guest, guest)
 
 
 def _remove_guest(stage: Stage, guest: str) -> None:
-    stage.network[guest].ip(f"link del {INTERFACE}")
+    kernel.delete_link(stage.network[guest], INTERFACE)
     del stage.places[guest], stage.macs[guest]
     if stage.holder == guest:
         stage.holder = ""
@@ -141,8 +143,8 @@ def _move_address(stage: Stage, step: steps.MoveAddress) -> None:
     _release_floating_address(stage)
     stage.holder = step.holder
     # A deprecated address is never the source of the holder's own connections.
-    commands = (f"addr add {address} preferred_lft 0" for address in _floating_addresses(step.holder))
-    stage.network[step.holder].ip(*commands)
+    for address in _floating_addresses(step.holder):
+        kernel.add_deprecated_address(stage.network[step.holder], device_of(step.holder), address)
     stage.network.wait_for_addresses(step.holder)
     if step.is_announced:
         announce(stage, step.holder, FLOATING)
@@ -150,12 +152,13 @@ def _move_address(stage: Stage, step: steps.MoveAddress) -> None:
 
 def _release_floating_address(stage: Stage) -> None:
     if stage.holder:
-        stage.network[stage.holder].ip(*(f"addr del {address}" for address in _floating_addresses(stage.holder)))
+        for address in _floating_addresses(stage.holder):
+            kernel.delete_address(stage.network[stage.holder], device_of(stage.holder), address)
         stage.holder = ""
 
 
 def _floating_addresses(holder: str) -> list[str]:
-    return [f"{address_of(FLOATING, v)}{FLOATING_SUFFIX[v]} dev {device_of(holder)}" for v in ENDS[holder].versions]
+    return [address_of(FLOATING, version) for version in ENDS[holder].versions]
 
 
 def _flap(stage: Stage, step: steps.Flap) -> None:
@@ -240,6 +243,7 @@ def _change(stage: Stage, change: steps.Change) -> None:
 _HANDLERS: dict[type[steps.Event], Callable[[Stage, Any], None]] = {
     steps.ChangeMac: _change_mac,
     steps.MoveGuest: _move_guest,
+    steps.Announce: lambda stage, step: announce(stage, step.guest, step.guest),
     steps.MoveAddress: _move_address,
     steps.Flap: _flap,
     steps.Reattach: _reattach,

@@ -149,6 +149,15 @@ class MoveGuest(Event):
     guest: str
     place: str
     is_announced: bool = True
+    keeps_neighbours: bool = False
+    """As in a live migration. Its first frame is then unicast, instead of a broadcast that every table learns from."""
+
+
+@dataclass(frozen=True, slots=True)
+class Announce(Event):
+    """A guest announces its addresses, some time after it has moved."""
+
+    guest: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +274,18 @@ class BlockVxlan(Change):
 
 
 Step = Traffic | Event
+
+
+def changed_end(step: Step) -> str:
+    """Return the end whose interface or addresses a step changes; empty if there is none."""
+    match step:
+        case MoveGuest():
+            return step.guest
+        case ChangeMac() | Flap() | Reattach():
+            return step.container
+        case MoveAddress():
+            return step.holder
+    return ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 import pytest
 
 from core.kernel.nat_objects import Listener, NatRules, Services
 from core.kernel.objects import Verb
-from core.kernel.policy_objects import ANY_CLASS, EgressFirewall, EgressRules, PolicyChange, PolicyPort, SetId
+from core.kernel.policy_objects import ANY_CLASS, NO_SET, EgressFirewall, EgressRules, PolicyChange, PolicyPort, SetId
 from datapath.firewall import nftables
 from tests.kernel.bystander import Bystander
 from tests.kernel.datapath_world import Namespace, ip
+from tests.kernel.kube_proxy_rules import MASQUERADE
 from tests.kernel.policy_world import TCP, rule
 from tests.kernel.services_world import GATEWAY, RANGE, World, exchange
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 LOCAL, REMOTE, GUEST = "10.32.0.1", "10.32.0.2", "10.32.0.50"
@@ -102,6 +105,20 @@ def test_guest_is_the_endpoint_of_a_service(world: GuestWorld, client: str, sour
     assert world.converse(world.containers[client], GATEWAY, PORTS[GUEST]) == [(GUEST, source)] * 4
 
 
+def test_kube_proxys_mark_does_not_reach_the_tunnel_on_a_flooded_frame(world: GuestWorld) -> None:
+    script = f"""table ip watch {{ counter marked {{ }}
+        chain marks {{ type nat hook prerouting priority -120; ip saddr {GUEST} mark set mark | {MASQUERADE}; }}
+        chain outer {{ type filter hook output priority 0; meta mark & {MASQUERADE} != 0 counter name marked; }}; }}"""
+    world.set_neighbours("reachable")
+    ip(world.a, "link set vxlan-6784 type bridge_slave fdb_flush")
+    assert world.a.sh("nft", script).returncode == 0
+    try:
+        assert world.query(world.guest, GATEWAY, PORTS[REMOTE], "udp") == (REMOTE, GATEWAY)
+        assert "packets 0 " in world.a.sh("nft", "list", "counter", "ip", "watch", "marked").stdout
+    finally:
+        world.a.sh("nft", "delete", "table", "ip", "watch")
+
+
 def test_guest_uses_an_import(world: GuestWorld) -> None:
     assert world.converse(world.guest, GATEWAY, IMPORT_PORT) == [(world.server, world.egress_ip)] * 4
 
@@ -148,6 +165,31 @@ def test_packets_that_are_routed_from_outside_are_not_flooded(world: GuestWorld)
         assert bystander.overheard() == []
     finally:
         bystander.close()
+
+
+@pytest.mark.parametrize("parent", ["10.32.0.3", REMOTE], ids=["local container", "remote container"])
+def test_endpoint_of_a_service_sends_first_after_it_has_migrated(parent: str) -> None:
+    world = GuestWorld(is_linked=False)
+    try:
+        world.set_neighbours("reachable")
+        world.set_listeners(Listener("udp", "", PORTS[GUEST], ((GUEST, 8001),)))
+        server = world.guest.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+        with server, world.open(world.containers[LOCAL], GATEWAY, PORTS[GUEST], "udp") as client:
+            for sock in (server, client):
+                sock.settimeout(10)
+            server.bind(("", 8001))
+            client.send(b"request")
+            _, client_address = server.recvfrom(100)
+            mac = world.guest.sh("ip", "-brief", "link", "show", "ethwe").stdout.split()[2]
+            ip(world.guest, "link del ethwe")
+            link = f"name ethwe address {mac} netns {world.guest.name}"
+            ip(world.containers[parent], f"link add link ethwe {link} type macvlan")
+            ip(world.guest, f"address add {GUEST}/12 dev ethwe", "link set ethwe up")
+            server.sendto(b"response", client_address)
+            # The connected client accepts it only from the service's address.
+            assert client.recv(100) == b"response"
+    finally:
+        world.remove()
 
 
 def test_rules_for_a_linked_bridge_exist_only_with_one_and_are_repaired() -> None:
@@ -197,6 +239,23 @@ def test_connection_to_the_linked_bridges_own_address_is_tracked() -> None:
         # Otherwise our bridge would answer the ARP request too.
         assert world.a.sh("sysctl", "-qw", "net.ipv4.conf.weave.arp_ignore=1").returncode == 0
         assert world.containers[LOCAL].sh("ping", "-c1", "-w10", "192.168.7.1").returncode == 0
+    finally:
+        world.remove()
+
+
+def test_egress_policy_lets_a_container_find_a_guest_by_neighbour_discovery() -> None:
+    own, guests = "fd00:32::1", "fd00:32::50"
+    world = GuestWorld(is_linked=True)
+    try:
+        client = world.containers[LOCAL]
+        assert world.a.sh("sysctl", "-qw", "net.bridge.bridge-nf-call-ip6tables=1").returncode == 0
+        ip(world.guest, f"address add {guests}/64 dev ethwe nodad")
+        world.serve(world.guest, guests, 8000)
+        sources = ((LOCAL, SetId(7)), (own, SetId(7)))
+        firewall = EgressFirewall((RANGE, "fd00:32::/64"), sources, (EgressRules(SetId(7), ()),))
+        port = PolicyPort(client.name, "ethwe", "vethwepl0000001", NO_SET, SetId(7), (LOCAL, own))
+        world.a.create(firewall, PolicyChange((rule(7, ANY_CLASS, TCP),), ()), port)
+        eventually(lambda: world.query(client, guests, 8000) == (guests, own), "a connection to the guest")
     finally:
         world.remove()
 
