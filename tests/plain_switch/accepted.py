@@ -484,6 +484,13 @@ def each_host_learns_for_itself(situation: Situation, copy: Copy) -> bool:
     return situation.host_of(copy.bystander) != host and bystander_of(host) in copy.on_twin
 
 
+def routed_packets_hide_their_sender(situation: Situation, copy: Copy) -> bool:
+    """The twin bridges a service's packets with their source MAC address, and learns it. weavenet routes them."""
+    ends = {copy.sender, copy.receiver}
+    requests = [past for past in situation.past if isinstance(past, Request) and ends <= situation.ends_of(past)]
+    return bool(requests) and all(request.via != Via.DIRECT for request in requests)
+
+
 def bridges_flood_for_plain_ports(situation: Situation, copy: Copy) -> bool:
     """The bridge does not learn from frames that bypass it, so it floods what a plain port sends to such an address.
 
@@ -503,4 +510,9 @@ def bridges_flood_hairpin_frames(situation: Situation, copy: Copy) -> bool:
     return sender == receiver and sender in CONTAINERS and copy.bystander == bystander_of(ENDS[sender].host)
 
 
-OVERHEARD = (each_host_learns_for_itself, bridges_flood_for_plain_ports, bridges_flood_hairpin_frames)
+OVERHEARD = (
+    each_host_learns_for_itself,
+    routed_packets_hide_their_sender,
+    bridges_flood_for_plain_ports,
+    bridges_flood_hairpin_frames,
+)
