@@ -230,7 +230,7 @@ class PolicyChange:
 
 
 class DropReason(IntEnum):
-    """Why a packet was dropped without a verdict of a policy. The values are those of `enum why` in `bpf/policy.h`."""
+    """Why a packet was dropped without a verdict of a policy. The values are `enum reason` in `bpf/policy.h`."""
 
     FOREIGN_ADDRESS = 2
     HOSTS_MAC = 3

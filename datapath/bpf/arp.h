@@ -45,7 +45,7 @@ static __always_inline void learn_holder(struct __sk_buff *skb, __u32 peer)
 }
 
 // Return where a broadcast of this host must go: to one short id, to EVERYBODY, or with 0 to no other host.
-static __always_inline __u32 whom_to_ask(struct __sk_buff *skb)
+static __always_inline __u32 arp_target_peer(struct __sk_buff *skb)
 {
 	struct arp arp;
 	if (!read_arp(skb, &arp) || set_holder(arp.from, 0) || arp.operation != bpf_htons(ARP_REQUEST) || arp.from == arp.to)

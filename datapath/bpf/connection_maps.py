@@ -26,11 +26,11 @@ RECENT_SECONDS = 300
 KEY = struct.Struct("<36xI")
 """`struct flow_key`, whose last field is the protocol."""
 FLOW = struct.Struct("<IIIBB2x")
-"""`struct flow`: `caller`, `seen`, `passed`, and the TCP state of each end. The fields for moved ports are 0."""
+"""`struct flow`: `dnat_client`, `seen`, `verdict_stamp`, and the TCP state of each end. Other fields are 0."""
 SEEN_AT, FLOW_WORDS = 1, 4
 """The offset of `seen` in the four words of a flow."""
 CALLER_BYTE, STATE_BYTE = 0, 12
-"""The offsets of `caller`, which is 0 if there was no DNAT, and of `state_a`."""
+"""The offsets of `dnat_client`, which is 0 if there was no DNAT, and of `state_a`."""
 SCOPE_BYTE = 37
 """The offset of the second byte of a key's protocol. It is 0 for a connection, and not for a move or for fragments."""
 NEW, OPEN = 0, 1

@@ -24,14 +24,14 @@ static __always_inline void set_fragments_key(struct flow_key *key, const struct
 	key->scoped_protocol |= IN_FRAGMENTS | scope << SCOPE_SHIFT;
 }
 
-// If a packet is a first fragment, record `caller` and `passed` of `struct flow` for the later ones.
-static __always_inline void record_first_fragment(const struct packet *packet, __u32 scope, __u32 caller, __u32 passed)
+// If a packet is a first fragment, record `dnat_client` and `verdict_stamp` of `struct flow` for the later ones.
+static __always_inline void record_first_fragment(const struct packet *packet, __u32 scope, __u32 dnat_client, __u32 verdict_stamp)
 {
 	if (packet->part != FIRST_FRAGMENT)
 		return;
 	struct flow_key key;
 	set_fragments_key(&key, packet, scope);
-	struct flow record = { .caller = caller, .seen = seconds(), .passed = passed };
+	struct flow record = { .dnat_client = dnat_client, .seen = seconds(), .verdict_stamp = verdict_stamp };
 	bpf_map_update_elem(&flows, &key, &record, BPF_ANY);
 }
 

@@ -20,20 +20,20 @@
 // lookup in `flows`. `has_policy` and `epoch` are for policy.h. An upgraded agent reuses a map only if its size is
 // unchanged. `has_bridge_hooks` enables `to_host`, and the bypass in `from_host`. Agents before 0.13 cannot detach those,
 // but they clear this field, as padding, before they attach their own programs.
-struct home {
+struct host_state {
 	__u32 bridge; __u32 has_flows; __u8 mac[ETH_ALEN]; __u16 has_bridge_hooks; __u32 has_policy; __u32 epoch; __u32 names;
 	__u32 zero;
 };
 
-MAP(home, BPF_MAP_TYPE_ARRAY, __u32, struct home, 1, 0);
+MAP(home, BPF_MAP_TYPE_ARRAY, __u32, struct host_state, 1, 0);
 
-static __always_inline struct home *my_home(void)
+static __always_inline struct host_state *this_host(void)
 {
 	__u32 zero = 0;
 	return bpf_map_lookup_elem(&home, &zero);
 }
 
-static __always_inline int is_for_host(const struct home *host, const struct mac *to)
+static __always_inline int is_for_host(const struct host_state *host, const struct mac *to)
 {
 	int differs = 0;
 	for (int i = 0; i < ETH_ALEN; i++)
@@ -43,7 +43,7 @@ static __always_inline int is_for_host(const struct home *host, const struct mac
 
 // Return whether the host itself has originated a frame: it has a socket and no tag. A bridged frame may also have a socket,
 // but has a different source MAC address.
-static __always_inline int is_hosts_own(struct __sk_buff *skb, const struct home *host, const struct mac *from)
+static __always_inline int is_hosts_own(struct __sk_buff *skb, const struct host_state *host, const struct mac *from)
 {
 	return !skb->tc_index && skb->sk && is_for_host(host, from);
 }
@@ -57,7 +57,7 @@ static __always_inline __u32 tag_of(const struct __sk_buff *skb)
 
 // Redirect a frame for the host to its stack, bypassing the bridge. With `bridge-nf-call-iptables`, the bridge would
 // forward translated packets itself, and would not send them back out of the port on which they arrived.
-static __always_inline int enter_stack(struct __sk_buff *skb, const struct home *host, __u32 tag)
+static __always_inline int enter_stack(struct __sk_buff *skb, const struct host_state *host, __u32 tag)
 {
 	if (tag)
 		skb->mark |= FOLLOWED;

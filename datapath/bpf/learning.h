@@ -18,7 +18,7 @@
 // Ethernet's loopback test.
 #define ETH_P_LEARNING 0x9000
 
-static __always_inline int is_news(const struct mac *mac, __u32 peer, __u32 ifindex)
+static __always_inline int has_moved(const struct mac *mac, __u32 peer, __u32 ifindex)
 {
 	struct place *known = bpf_map_lookup_elem(&macs, mac);
 	return !is_group(mac) && !(known && known->peer == peer && known->ifindex == ifindex);

@@ -36,16 +36,16 @@ NAMES = ("home", "doors", "tags", "forwarders", "owners", "classes", "blocks", "
 """The maps that network policy uses; `home` holds the epoch."""
 KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")
-"""`struct side`: the ifindex, the ingress and egress policy sets, and the tag."""
+"""`struct policy_sets`: the ifindex, the ingress and egress policy sets, and the tag."""
 DOOR_SIZE = SIDE.size + 2 * ADDRESS_SIZE
 PREFIX = struct.Struct("<I16s")
 RULE = struct.Struct("<IIIBxH")
 """`struct rule_key`; the port, its last field, is in network byte order."""
 REFUSAL, REFUSED = struct.Struct("<16s16sIHBB"), struct.Struct("<QQ")
 BY_INGRESS = 1
-"""A value of `enum why`."""
+"""A value of `enum reason`."""
 HOME_SIZE, STATE_AT, STATE = 32, 16, struct.Struct("<II")
-"""The size of `struct home`, and the offset and layout of its fields `has_policy` and `epoch`."""
+"""The size of `struct host_state`, and the offset and layout of its fields `has_policy` and `epoch`."""
 EPOCH_MASK = (1 << 30) - 1
 TAGS_MAX = 0x7000
 """Tags range from 1 to `TAGS_MAX - 1`."""

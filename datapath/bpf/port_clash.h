@@ -135,9 +135,9 @@ static __always_inline __u32 holder_of(const struct flow *flow, __u32 end)
 {
 	if (flow->moved == end)
 		return flow->is_unconfirmed ? MOVING : MOVED;
-	if (flow->caller == end)
+	if (flow->dnat_client == end)
 		return flow->is_unconfirmed ? TRANSLATING : TRANSLATED;
-	if (flow->caller & end)
+	if (flow->dnat_client & end)
 		return MUTUAL;
 	return flow->direct == end ? DIRECT : NOBODY;
 }
@@ -158,7 +158,7 @@ static __always_inline int is_live(const struct flow *flow, __u32 now)
 // Take a tuple from its holder. `direct` is the end that has a direct TCP connection with it instead, or NEITHER.
 static __always_inline void release(const struct packet *packet, struct flow *flow, __u32 direct)
 {
-	flow->caller = flow->moved = flow->is_unconfirmed = flow->port = 0;
+	flow->dnat_client = flow->moved = flow->is_unconfirmed = flow->port = 0;
 	flow->direct = direct;
 	update_copy(&packet->key, flow);
 }
@@ -206,7 +206,7 @@ static __always_inline int must_move(const struct packet *packet, __u32 path, in
 	}
 	if (flow)
 		reopen(packet, flow);
-	int is_reply = flow && (flow->caller | flow->moved);
+	int is_reply = flow && (flow->dnat_client | flow->moved);
 	if (is_direct && packet->key.protocol == IPPROTO_UDP && !is_reply)
 		record_direct_datagram(packet);
 	return 0;
@@ -239,13 +239,13 @@ static __always_inline struct flow *reserve_port(struct packet *packet, __be16 p
 {
 	__u32 client = packet->sender;
 	struct flow wanted = {
-		.caller = path == BY_STACK ? client : NEITHER, .moved = client, .seen = now, .port = port_of(&packet->key, client),
+		.dnat_client = path == BY_STACK ? client : NEITHER, .moved = client, .seen = now, .port = port_of(&packet->key, client),
 	};
 #pragma nounroll
 	for (int try = 0; try < PORT_TRIES_MAX; try++, port = 0) {
 		set_port(&packet->key, client, port ?: bpf_htons((__u16)bpf_get_prandom_u32() | NEW_PORT_BITS));
 		struct flow *flow = find_flow(&packet->key);
-		if (flow && flow->moved == client && flow->port == wanted.port && flow->caller == wanted.caller)
+		if (flow && flow->moved == client && flow->port == wanted.port && flow->dnat_client == wanted.dnat_client)
 			return flow;
 		if (port_of(&packet->key, client) == wanted.port || (flow && is_live(flow, now)) || has_sent_directly(packet, now))
 			continue;
@@ -321,7 +321,7 @@ static __always_inline void move_back(struct __sk_buff *skb, const struct packet
 	if (wire->moved != client)
 		return;
 	struct flow_key key;
-	set_path_key(&key, &reply->key, client, wire->caller & client ? BY_STACK : DIRECTLY);
+	set_path_key(&key, &reply->key, client, wire->dnat_client & client ? BY_STACK : DIRECTLY);
 	set_port(&key, client, wire->port);
 	struct flow *move = find_flow(&key);
 	if (move && move->port == port_of(&reply->key, client))

@@ -27,7 +27,7 @@ struct secondary {
 };
 
 // By host-side ifindex. A covered primary interface has an entry too, which only the agent reads.
-MAP(secondaries, BPF_MAP_TYPE_HASH, __u32, struct secondary, DOORS_MAX, BPF_F_NO_PREALLOC);
+MAP(secondaries, BPF_MAP_TYPE_HASH, __u32, struct secondary, POLICY_PORTS_MAX, BPF_F_NO_PREALLOC);
 
 static __always_inline int is_same_address(const struct address *one, const struct address *other)
 {
@@ -50,38 +50,38 @@ static __always_inline int is_resolver(const struct secondary *secondary, const 
 }
 
 // Nothing checks source addresses on Docker's bridges, so no client there may count as a container of the overlay.
-static __always_inline int claims_overlay_address(const struct packet *packet, const struct talk *talk)
+static __always_inline int claims_overlay_address(const struct packet *packet, const struct addresses *addrs)
 {
-	return bpf_map_lookup_elem(&classes, &talk->from) && (packet->is_opening || !find_flow(&packet->key));
+	return bpf_map_lookup_elem(&classes, &addrs->from) && (packet->is_opening || !find_flow(&packet->key));
 }
 
-// Return whether the policies allow an IP packet. If not, `refusal` says why.
-static __always_inline int allows_on_secondary(struct __sk_buff *skb, const struct secondary *secondary, const struct door *primary,
-					       const struct talk *talk, int is_sending, struct refusal *refusal)
+// Return whether the policies allow an IP packet. If not, `denial` says why.
+static __always_inline int allows_on_secondary(struct __sk_buff *skb, const struct secondary *secondary, const struct policy_port *primary,
+					       const struct addresses *addrs, int is_sending, struct denial *denial)
 {
-	struct home *host = my_home();
+	struct host_state *host = this_host();
 	struct packet packet;
 	struct mac to = {};
 	parse_packet(skb, &packet);
 	if (!host || packet.part == UNREAD || load(skb, 0, to.octets, ETH_ALEN) < 0)
-		return refuse(talk, UNREADABLE, refusal);
-	packet.key.scoped_protocol |= primary->side.tag << TAG_SHIFT;
+		return deny(addrs, UNREADABLE, denial);
+	packet.key.scoped_protocol |= primary->sets.tag << TAG_SHIFT;
 
-	struct parties of = { .from = talk->from };
-	struct side *own = is_sending ? &of.sender : &of.receiver;
-	const struct address *remote = is_sending ? &talk->to : &talk->from;
+	struct parties parties = { .from = addrs->from };
+	struct policy_sets *own = is_sending ? &parties.sender : &parties.receiver;
+	const struct address *remote = is_sending ? &addrs->to : &addrs->from;
 	if (secondary->covers_ingress)
-		own->into = primary->side.into;
+		own->ingress = primary->sets.ingress;
 	if (secondary->covers_egress && !is_resolver(secondary, &packet, is_sending ? other_end(packet.sender) : packet.sender))
-		own->out_of = primary->side.out_of;
-	of.out_of = of.sender.out_of;
-	of.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);
-	forget_contents(skb, &of, sizeof(of));
+		own->egress = primary->sets.egress;
+	parties.egress = parties.sender.egress;
+	parties.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);
+	forget_contents(skb, &parties, sizeof(parties));
 
-	if (of.receiver.into && claims_overlay_address(&packet, talk))
-		return refuse(talk, OVERLAY_ADDRESS, refusal);
-	return is_group(&to) ? allows_untracked(skb, &packet, talk, &of, refusal)
-			     : allows_in_connection(host, &packet, talk, &of, refusal);
+	if (parties.receiver.ingress && claims_overlay_address(&packet, addrs))
+		return deny(addrs, OVERLAY_ADDRESS, denial);
+	return is_group(&to) ? allows_untracked(skb, &packet, addrs, &parties, denial)
+			     : allows_in_connection(host, &packet, addrs, &parties, denial);
 }
 
 // Return whether a frame may pass a secondary interface, and log it if not.
@@ -89,26 +89,26 @@ static __always_inline int may_use_secondary(struct __sk_buff *skb, int is_sendi
 {
 	__u32 ifindex = skb->ifindex;
 	struct secondary *secondary = bpf_map_lookup_elem(&secondaries, &ifindex);
-	struct door *primary = secondary ? door_at(secondary->primary) : 0;
+	struct policy_port *primary = secondary ? policy_port_at(secondary->primary) : 0;
 	if (!primary)
 		return 1;
-	struct talk talk = {};
-	if (read_talk(skb, &talk) < 0 || evades_policy(my_home(), secondary->primary, &talk))
+	struct addresses addrs = {};
+	if (read_addresses(skb, &addrs) < 0 || evades_policy(this_host(), secondary->primary, &addrs))
 		return 0;
-	if (talk.kind != PACKET)
+	if (addrs.kind != IP_PACKET)
 		return 1;
-	forget_talk(skb, &talk);
+	forget_addresses(skb, &addrs);
 
-	struct refusal refusal;
-	if (allows_on_secondary(skb, secondary, primary, &talk, is_sending, &refusal))
+	struct denial denial;
+	if (allows_on_secondary(skb, secondary, primary, &addrs, is_sending, &denial))
 		return 1;
 	// The log names containers by their addresses on the overlay.
-	if (refusal.why == BY_EGRESS || (refusal.why != BY_INGRESS && is_sending))
-		refusal.caller = primary->ip4;
+	if (denial.reason == BY_EGRESS || (denial.reason != BY_INGRESS && is_sending))
+		denial.client = primary->ip4;
 	else
-		refusal.called = primary->ip4;
-	if (!is_autoconfiguration(&talk))
-		note_refusal(&refusal);
+		denial.server = primary->ip4;
+	if (!is_autoconfiguration(&addrs))
+		log_denial(&denial);
 	return 0;
 }
 

@@ -215,11 +215,11 @@ static __always_inline int send_direct(struct __sk_buff *skb, struct self *me, _
 }
 
 // Relay a VXLAN packet that is not coalesced to the next hop. The result is that of `underlay_in`.
-static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struct outer *outer, const struct arrival *come)
+static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struct outer *outer, const struct arrival *arrival)
 {
-	__u32 target = come->target;
+	__u32 target = arrival->target;
 	struct neighbour *hop = bpf_map_lookup_elem(&hops, &target);
-	if (!hop || hop->by == BY_SLEEVE || hop->ip == come->ip || come->ttl <= 1)
+	if (!hop || hop->by == BY_SLEEVE || hop->ip == arrival->ip || arrival->ttl <= 1)
 		return TC_ACT_UNSPEC;
 	__u32 ip = hop->ip;
 	struct direct *way = bpf_map_lookup_elem(&direct, &ip);
@@ -237,7 +237,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 	outer->sum = sum_of(outer);
 	if (bpf_skb_store_bytes(skb, ETH_HLEN, outer, IPV4_SIZE + sizeof(outer->from_port), 0) < 0)
 		return TC_ACT_UNSPEC;
-	count_received(skb, come->source);
+	count_received(skb, arrival->source);
 	count_sent(skb, target, hop->id);
 	return leave_direct(skb, ifindex, &next);
 }

@@ -26,7 +26,7 @@ from datapath.netlink.interfaces import find_created
 
 END_A, END_B = 1, 2
 HAS_FLOWS_AT = 4
-"""In `struct home`."""
+"""In `struct host_state`."""
 MAPPED = bytes(10) + b"\xff\xff"
 CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE = 4, 1, 1
 OPEN_STATES = (b"\x03", b"\x04", b"\x05")

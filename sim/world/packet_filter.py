@@ -1,6 +1,6 @@
 """Models how one host's eBPF programs filter IP packets: subnet isolation, anti-spoofing and network policy.
 
-`packets` calls these functions where `datapath/bpf/weave.bpf.c` and `policy.h` call those of the same names. Every
+`packets` calls these functions where `datapath/bpf/subnets.h` and `policy.h` call those of the same names. Every
 packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, and the host's stack.
 """
 
@@ -46,14 +46,14 @@ class PacketFilter:
     """By container and interface name. Without any, no policy applies."""
     entries: Mapping[Key, PolicyEntry] = field(default_factory=dict)
 
-    def may_say(self, sender: Membership, packet: Packet) -> bool:
+    def subnets_allow_sending(self, sender: Membership, packet: Packet) -> bool:
         """Return whether subnet isolation lets a container send a packet."""
         foreign = [address for address in (packet.source, packet.target) if not _is_in(address, sender.subnets)]
         if not sender.subnets:
             return True
         return not any(_is_in(address, self.subnets) for address in foreign) and (len(foreign) < 2 or sender.is_open)
 
-    def may_hear(self, receiver: Membership, packet: Packet, *, is_group: bool) -> bool:
+    def subnets_allow_receiving(self, receiver: Membership, packet: Packet, *, is_group: bool) -> bool:
         """Return whether subnet isolation lets a container receive a packet."""
         if not receiver.subnets or _is_in(packet.source, receiver.subnets):
             return True
@@ -74,7 +74,7 @@ class PacketFilter:
         return self._judge(self.ports.get(sender), None if is_group else self._owner_of(packet.target), packet)
 
     def may_receive(self, receiver: tuple[str, str], packet: Packet) -> bool:
-        """Return whether the policies let a container receive a packet. This also stands for `may_go_on`."""
+        """Return whether the policies let a container receive a packet. This also stands for `may_forward`."""
         sender = self._owner_of(packet.source) if self.is_direct(receiver, packet) else None
         return self._judge(sender, self.ports.get(receiver), packet)
 

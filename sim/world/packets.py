@@ -240,7 +240,7 @@ class _Walk:
 
     def _from_container(self, host: int, plug: Plug) -> None:
         here, packet = self._tables[host], self._frame.packet
-        if packet and not here.filter.may_say(plug.membership, packet):
+        if packet and not here.filter.subnets_allow_sending(plug.membership, packet):
             self._drop(host, "subnet", _name(plug))
             return
         if packet and here.filter.is_forged(plug.endpoint, packet):
@@ -301,7 +301,7 @@ class _Walk:
         rules, packet = self._tables[host].filter, self._frame.packet if is_filtered else None
         if not plug.is_up:
             self._drop(host, "down", _name(plug))
-        elif packet and not rules.may_hear(plug.membership, packet, is_group=self._is_group):
+        elif packet and not rules.subnets_allow_receiving(plug.membership, packet, is_group=self._is_group):
             self._drop(host, "subnet", _name(plug))
         elif packet and not rules.may_receive(plug.endpoint, packet):
             self._drop(host, "policy", _name(plug))

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
+// Subnet isolation, with the maps `ports` and `subnets`.
+//
+// Subnets are isolated although they share one L2 segment. A container cannot send from, send to or receive from a
+// subnet that it is not in. Packets between a container and the outside must have one address in a subnet of the
+// container, and multicast must come from one. Packets with no address in any subnet, such as link-local or manually
+// assigned ones, pass only in the default subnet, whose containers are `is_open`. Each host enforces this for its own
+// containers, so it needs nothing on the wire. Frames other than IP and ARP pass in all subnets.
+//
+// Included by weave.bpf.c, whose types and maps it uses.
+
+static __always_inline int is_member(const struct membership *port, const struct address *address)
+{
+	for (__u32 i = 0; i < MEMBERSHIPS_MAX; i++) {
+		if (i >= port->count)
+			break;
+		const struct subnet *subnet = &port->subnets[i];
+		if (!(((address->high ^ subnet->base.high) & subnet->mask.high)
+		      | ((address->low ^ subnet->base.low) & subnet->mask.low)))
+			return 1;
+	}
+	return 0;
+}
+
+static __always_inline int is_in_isolated_subnet(const struct address *address)
+{
+	struct prefix whole = { .bits = 128 };
+	__builtin_memcpy(whole.words, address, sizeof(whole.words));
+	return bpf_map_lookup_elem(&subnets, &whole) != 0;
+}
+
+static __always_inline int subnets_allow_sending(__u32 ifindex, const struct addresses *addrs)
+{
+	struct membership *port = bpf_map_lookup_elem(&ports, &ifindex);
+	if (!port || addrs->kind == OTHER_FRAME)
+		return 1;
+	int is_from = is_member(port, &addrs->from), is_to = is_member(port, &addrs->to);
+	if ((!is_from && is_in_isolated_subnet(&addrs->from)) || (!is_to && is_in_isolated_subnet(&addrs->to)))
+		return 0;
+	return is_from || is_to || port->is_open;
+}
+
+static __always_inline int subnets_allow_receiving(__u32 ifindex, const struct addresses *addrs, int is_to_group)
+{
+	struct membership *port = bpf_map_lookup_elem(&ports, &ifindex);
+	if (!port || addrs->kind == OTHER_FRAME || is_member(port, &addrs->from))
+		return 1;
+	// Be strict with multicast packets, because the sender's subnet may be so new that this host does not know it yet.
+	if (is_to_group && addrs->kind == IP_PACKET)
+		return port->is_open && (is_link_scope(&addrs->from) || !(addrs->from.high | addrs->from.low));
+	return !is_in_isolated_subnet(&addrs->from) && (port->is_open || is_member(port, &addrs->to));
+}
