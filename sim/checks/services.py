@@ -22,6 +22,8 @@ def unfinished(conditions: Conditions, replicas: list[tuple[Host, Replica]]) -> 
         yield from (f"I13: {problem}" for problem in rule.problems(conditions))
     yield from _unready_targets(conditions)
     hosts = [host for host, _ in replicas]
+    simulation = conditions.simulation
+    has_lost_peers = len(hosts) < len(simulation.world.hosts) or bool(simulation.former_names)
     for number, promised in conditions.simulation.expected.services.sure():
         # `joined` checks named networks. The service of a host that stays down may never have reached another.
         if promised.network or all(host.index != promised.host for host in hosts):
@@ -32,8 +34,8 @@ def unfinished(conditions: Conditions, replicas: list[tuple[Host, Replica]]) -> 
                 yield f"I13: {host.name} {'still has' if is_known else 'does not know'} service {name_of(number)}"
             targets = installed_targets(host, conditions.simulation.expected.services.port_of(number))
             others = [address for address, _ in targets if not _is_named(address, promised, hosts)]
-            # Without any endpoint, those on hosts that stay down may still be tried.
-            may_try_others = len(others) == len(targets) and len(hosts) < len(conditions.simulation.world.hosts)
+            # Without any endpoint, those of peers that stay unreachable may still be tried.
+            may_try_others = len(others) == len(targets) and has_lost_peers
             if others and not may_try_others:
                 yield f"I13: service {name_of(number)} on {host.name} forwards to {others}, which it does not name"
 

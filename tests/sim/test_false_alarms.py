@@ -55,3 +55,13 @@ def test_host_that_is_reinstalled_under_another_name_need_not_listen_for_its_for
     )
     report = play(scenario)
     assert (report.violation, report.skipped) == ("", ())
+
+
+def test_service_may_try_the_endpoints_of_a_host_that_was_reinstalled_under_another_name() -> None:
+    steps = (
+        Step(2_000, Attach("ann", "web")),
+        Step(3_000, Export("ann", 1, "web", is_everywhere=True)),
+        Step(20_000, Reinstall("ann", renamed=True)),
+    )
+    report = play(Scenario("1", HOSTS[:3], "10.32.0.0/16", "consensus", 25_000, steps, allow=("two-rings",)))
+    assert (report.violation, report.skipped) == ("", ())
