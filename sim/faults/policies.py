@@ -69,6 +69,9 @@ class ApplyPolicy(HostAction):
     tone = ActionCategory.USE
     phrases = ("a policy is applied", "{} policies are applied")
 
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"apply policy policy {self.policy} spec {self.spec}" + (" annotated" if self.covers_all else "")
+
     def apply(self, simulation: Simulation) -> bool:
         _, text = document_of(self.policy, self.spec, covers_all=self.covers_all)
         return simulation.operate(simulation.world.hosts[self.host], PolicySet((text,), "operator"))
