@@ -14,12 +14,9 @@ from core.facts.types import ContainerRecord
 from core.policy.bypass import workload_in
 from core.policy.compiler import Tables
 from core.policy.coverage import PROXY_ADDRESS
-from core.policy.explain import admits
+from core.policy.explain import ANY_CLIENT, admits
 from core.policy.model import PROTOCOLS
-from core.types import PeerName, address_of
-
-ANY_CLIENT = address_of("198.51.100.1")
-"""Stands for the addresses that no policy names (RFC 5737). A port that admits it is meant to be open to all."""
+from core.types import PeerName
 
 
 def open_to_proxy(facts: FactIndex, tables: Tables) -> Iterator[tuple[PeerName, ContainerRecord, str]]:
@@ -31,5 +28,6 @@ def open_to_proxy(facts: FactIndex, tables: Tables) -> Iterator[tuple[PeerName, 
         bindings = (binding for binding in published_ports(record.published) if not is_loopback(binding.address))
         for number, protocol in dict.fromkeys((binding.port, binding.protocol) for binding in bindings):
             port = (PROTOCOLS[protocol.upper()], number)
+            # A port that admits any client is meant to be open to all.
             if admits(tables, workload, PROXY_ADDRESS, *port) and not admits(tables, workload, ANY_CLIENT, *port):
                 yield peer, record, f"{number}/{protocol}"

@@ -15,7 +15,7 @@ from core.facts.types import EndpointRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.ordered_set import OrderedSet
-from core.policy.explain import parse_port, policy_verdict
+from core.policy.explain import ANY_CLIENT, parse_port, policy_verdict
 from core.policy.model import Block
 from core.policy.status import PolicyState
 from core.services.return_paths import gateway_of
@@ -25,8 +25,6 @@ PAIRS_MAX, CLIENTS_MAX = 16, 64
 """The pairs of exporting host and endpoint that are examined for one export, and the outside addresses for one pair."""
 VERDICTS_MAX = 1_024
 """Evaluations of the policies for one status, which is built on the agent's thread. Further exports get no note."""
-ANY_CLIENT = address_of("198.51.100.1")
-"""Stands for the addresses that no policy names (RFC 5737)."""
 
 
 class BlockingPolicies:
