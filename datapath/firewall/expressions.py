@@ -1,0 +1,45 @@
+"""Matches and statements in the JSON form of nft, for the table of `datapath.firewall.nat`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from datapath.firewall.nftables import match
+
+Json = dict[str, Any]
+
+MARK = {"meta": {"key": "mark"}}
+TRANSLATED = {"&": [{"ct": {"key": "status"}}, 1 << 5]}
+"""The conntrack status bit for DNAT. Source: `IPS_DST_NAT`, nf_conntrack_common.h."""
+IS_TRANSLATED, IS_NOT_TRANSLATED = match(TRANSLATED, 0, "!="), match(TRANSLATED, 0)
+
+
+def version_of(text: str) -> int:
+    """Return the IP version of an address or a CIDR."""
+    return 6 if ":" in text else 4
+
+
+def set_mark(bits: int) -> Json:
+    """Return the statement that sets bits of the packet mark."""
+    return {"mangle": {"key": MARK, "value": {"|": [MARK, bits]}}}
+
+
+def clear_mark(bits: int) -> Json:
+    """Return the statement that clears bits of the packet mark."""
+    return {"mangle": {"key": MARK, "value": {"&": [MARK, 0xFFFF_FFFF ^ bits]}}}
+
+
+def match_device(key: str, name: str, op: str = "==") -> Json:
+    """Return a match on `iifname` or `oifname`."""
+    return match({"meta": {"key": key}}, name, op)
+
+
+def ip_field(field: str, version: int) -> Json:
+    """Return a field of the IPv4 or IPv6 header."""
+    return {"payload": {"protocol": "ip" if version == 4 else "ip6", "field": field}}
+
+
+def match_address(field: str, cidr: str, op: str = "==") -> Json:
+    """Return a match of `saddr` or `daddr` with a subnet."""
+    address, _, length = cidr.partition("/")
+    return match(ip_field(field, version_of(cidr)), {"prefix": {"addr": address, "len": int(length)}}, op)
