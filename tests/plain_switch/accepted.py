@@ -130,7 +130,7 @@ def _is_direct(step: Step) -> bool:
 
 
 def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
-    """A macvlan of a bridge adds its address to that bridge's table. weavenet learns of a move only from a frame."""
+    """A bridge gives its own macvlans a copy of every frame. weavenet learns of a move only from a frame."""
     return isinstance(step, MoveGuest) and not step.is_announced and PLACES[step.place].link == Link.MACVLAN
 
 
@@ -324,6 +324,18 @@ def replies_through_conntrack_outlive_their_policy(situation: Situation, step: S
     )
 
 
+def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
+    """The programs drop a call of a service only after conntrack has recorded it, unlike a rule in `forward`.
+
+    If the endpoint is on a plain port, its own datagrams between the same ports then count as replies.
+    """
+    if not isinstance(step, Datagram) or step.source not in situation.places:
+        return False
+    has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
+    calls = (past for past in situation.past if isinstance(past, Datagram) and past.via != Via.DIRECT)
+    return has_policy and any(call.source in CONTAINERS and _is_lone_reply(situation, step, call) for call in calls)
+
+
 def _may_be_denied(situation: Situation, request: Request) -> bool:
     """Return False if the policy plainly allows a request, as by a rule that names the peer and no protocol."""
     policy, client = situation.policy or Policy(), ENDS[request.source]
@@ -388,6 +400,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     full_maps_forget_udp,
     policies_guess_the_server_by_its_port,
     replies_through_conntrack_outlive_their_policy,
+    conntrack_remembers_denied_datagrams,
     nat_chooses_its_own_ports,
     conntrack_holds_the_twins_policy_state,
 )
@@ -510,9 +523,19 @@ def bridges_flood_hairpin_frames(situation: Situation, copy: Copy) -> bool:
     return sender == receiver and sender in CONTAINERS and copy.bystander == bystander_of(ENDS[sender].host)
 
 
+def bridges_never_learn_their_macvlans(situation: Situation, copy: Copy) -> bool:
+    """Both networks flood such a guest's frames on its host, unless the bridge still knows its previous place.
+
+    weavenet's bridge forgets that place sooner, because it has not seen the frames that bypassed it.
+    """
+    place = situation.places.get(copy.receiver)
+    return place is not None and place.link == Link.MACVLAN and situation.host_of(copy.bystander) == place.host
+
+
 OVERHEARD = (
     each_host_learns_for_itself,
     routed_packets_hide_their_sender,
     bridges_flood_for_plain_ports,
     bridges_flood_hairpin_frames,
+    bridges_never_learn_their_macvlans,
 )
