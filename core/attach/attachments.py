@@ -117,6 +117,7 @@ class Attachments(Component):
         problem = self._context.excess() or problem_of(event)
         problem = problem or ("" if workload is None else self._workloads.why_refused(workload))
         attachment = (event.container, event.ifname)
+        self._preempt(attachment, event)
         record = self._interfaces.latest(attachment)
         problem = problem or (busy(event) if self._is_busy(attachment) else conflict_of(event, record))
         if not problem and len(self._attaching) >= REQUESTS_MAX:
@@ -152,6 +153,7 @@ class Attachments(Component):
     def detach(self, event: DetachRequested) -> None:
         """Remove addresses from an interface, and delete the interface together with its last address."""
         attachment = (event.container, event.ifname)
+        self._preempt(attachment, event)
         record = self._interfaces.latest(attachment)
         # An exited container regains its saved addresses at its next start, unless they are detached now.
         kept = self.kept.interface(attachment) if record is None else None
@@ -366,7 +368,8 @@ class Attachments(Component):
     def is_changing(self, attachment: AttachmentId) -> bool:
         """Return whether a new request for an interface should be queued. It is not if it could wait forever."""
         is_kept_out = self._context.rejection and not self._context.in_sync
-        return self._on_all_detached is None and not is_kept_out and self._is_busy(attachment)
+        is_taken = self._is_busy(attachment) and not self._is_preemptible(attachment)
+        return self._on_all_detached is None and not is_kept_out and is_taken
 
     def is_known(self, attachment: AttachmentId) -> bool:
         """Return whether an interface has a record or is being detached, and is therefore not an orphan."""
@@ -380,6 +383,15 @@ class Attachments(Component):
 
     def _is_busy(self, attachment: AttachmentId) -> bool:
         return attachment in self._attaching or attachment in self._detaching
+
+    def _is_preemptible(self, attachment: AttachmentId) -> bool:
+        """Return whether services wait for an address, which may never come. They repeat a request that is undone."""
+        pending = self._attaching.get(attachment)
+        return pending is not None and pending.event.is_closed and pending.record is None
+
+    def _preempt(self, attachment: AttachmentId, event: AttachRequested | DetachRequested) -> None:
+        if self._is_preemptible(attachment) and self._attaching[attachment].event != event:
+            self._undo(attachment, self._attaching[attachment])
 
     def _detach_vanished(self, container: str, record: AttachmentRecord) -> None:
         workload = workload_of(self._context.facts, self._context.me, container)
