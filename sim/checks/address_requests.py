@@ -68,8 +68,9 @@ class AddressRequestChecks:
             reached = [other for other in self._simulation.up() if other is host or self._paths.is_settled(host, other)]
             donors = [other for other in reached if self._may_allocate(other)]
             # Requests compete, so a donor counts only if it has enough for all.
+            needs = dict.fromkeys((donor.index for donor in donors), sum(map(len, everywhere)))
             grantable = {
-                subnet: self._can_be_granted(host, subnet, donors, sum(map(len, everywhere)))
+                subnet: self._can_be_granted(host, subnet, needs)
                 for subnet in dict.fromkeys(pending.subnet for pending in requests)
             }
             for pending in (pending for pending in requests if grantable[pending.subnet]):
@@ -109,7 +110,12 @@ class AddressRequestChecks:
                 owner = None if view is None else view.owner_at(address_of(pending.address))
                 return not any(other.config.peer == owner and _share_a_ring(host, other) for other in members)
         donors = [other for other in members if other.replica is not None and not self._is_removing(other)]
-        return pending.kind in ALLOCATIONS and not self._can_be_granted(host, pending.subnet, donors, 1)
+        # A donor may keep its last address for a request of its own that also needs one from a full subnet.
+        needs = {donor.index: 2 if donor is not host and self._has_allocations(donor) else 1 for donor in donors}
+        return pending.kind in ALLOCATIONS and not self._can_be_granted(host, pending.subnet, needs)
+
+    def _has_allocations(self, host: Host) -> bool:
+        return any(pending.kind in ALLOCATIONS for pending in self._simulation.expected.pending[host.index].values())
 
     def _can_form_ring(self, members: list[Host]) -> bool:
         """Return whether some of the hosts that must converge have a ring, or are enough to create one."""
@@ -129,15 +135,19 @@ class AddressRequestChecks:
     def _is_removing(self, host: Host) -> bool:
         return self._facts.get(host.config.peer, takeover_key(), TakeoverRecord) is not None
 
-    def _can_be_granted(self, host: Host, subnet: str, donors: list[Host], count: int) -> bool:
-        """Return whether a donor has `count` free addresses in a subnet, or in each default subnet if it is empty."""
+    def _can_be_granted(self, host: Host, subnet: str, needs: dict[int, int]) -> bool:
+        """Return whether a donor has enough free addresses in a subnet, or in each default subnet if it is empty.
+
+        `needs` has the donors by index, each with the number that is enough.
+        """
         universe = host.config.universe
         if universe is None:
             return False
         spans = [universe.clip(cidr_of(subnet).subnet)] if subnet else [hosts_of(part) for part in universe.parts]
-        donors = [donor for donor in donors if _share_a_ring(host, donor)]
+        donors = [donor for donor in self._world.hosts if donor.index in needs and _share_a_ring(host, donor)]
         return all(
-            span is None or any(self._availability.free_count(donor, span, host) >= count for donor in donors)
+            span is None
+            or any(self._availability.free_count(donor, span, host) >= needs[donor.index] for donor in donors)
             for span in spans
         )
 

@@ -3,7 +3,22 @@
 from __future__ import annotations
 
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import Attach, Cut, CutPower, Export, Expose, Invite, Join, Kill, Pause, Reinstall, Reset, Start
+from sim.actions import (
+    AllocateAddresses,
+    Attach,
+    ClaimAddress,
+    Cut,
+    CutPower,
+    Export,
+    Expose,
+    Invite,
+    Join,
+    Kill,
+    Pause,
+    Reinstall,
+    Reset,
+    Start,
+)
 
 NAMES = ("relay", "ann", "bob", "cid")
 HOSTS = tuple(HostSpec(name, NAMES[:index]) for index, name in enumerate(NAMES))
@@ -65,3 +80,13 @@ def test_service_may_try_the_endpoints_of_a_host_that_was_reinstalled_under_anot
     )
     report = play(Scenario("1", HOSTS[:3], "10.32.0.0/16", "consensus", 25_000, steps, allow=("two-rings",)))
     assert (report.violation, report.skipped) == ("", ())
+
+
+def test_host_may_keep_its_last_address_for_a_request_that_also_needs_another_one() -> None:
+    steps = (
+        Step(2_000, ClaimAddress("relay", "ipv6-only", "fd00::1")),
+        Step(4_000, AllocateAddresses("relay", ("one",))),
+        Step(6_000, AllocateAddresses("relay", ("two",))),
+        Step(9_000, Attach("ann", "web", "net:10.32.0.0/30")),
+    )
+    assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/30,fd00::/126", "seed", 10_000, steps, kernels=True)).violation
