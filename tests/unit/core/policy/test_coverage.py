@@ -125,6 +125,17 @@ def test_interface_that_cannot_be_covered_is_reported(endpoint: Endpoint, settin
     assert (why in text, "annotations" in text, uncovered) == (True, False, (f"name-db on me ({why})",))
 
 
+def test_interface_that_cannot_be_covered_is_listed_beside_a_direction_without_the_annotation() -> None:
+    host = DockerHost()
+    host.describe("db", endpoints=(DOCKER0, Endpoint("lan", "e2", "192.168.1.2/24")))
+    host.attach("db")
+    egress = policy("out", {"podSelector": {}, "policyTypes": ["Egress"]})
+    host.command(PolicySet((annotated(policy("in", {"podSelector": {}})), egress), "anna"))
+    status = describe(host.replica.policy._context, host.replica.policy.snapshot())
+    listed = [one.uncovered for one in status.policies]
+    assert listed == [("name-db on me (Docker's own network lan: that is not a bridge)",), ()]
+
+
 @pytest.mark.parametrize(
     ("block", "binding", "is_reported"),
     [
