@@ -314,6 +314,22 @@ def policies_guess_the_server_by_its_port(situation: Situation, step: Step) -> b
     return is_first_policy and any(connect.port == Port.HIGH_SERVER for connect in situation.connections.values())
 
 
+def policies_take_the_next_speaker_for_the_client(situation: Situation, step: Step) -> bool:
+    """In a UDP flow that is older than the first policy, a server that sends next does so from its service's address.
+
+    The client's ingress rules must then allow that address, whereas the twin's firewall sees the server's own.
+    """
+    if situation.policy is None or situation.policy.ingress is None:
+        return False
+    policy, older = situation.story.policy, []
+    for past in situation.past:
+        if isinstance(past, SetPolicy):
+            policy = past.policy
+        elif isinstance(past, Datagram) and past.via != Via.DIRECT and past.source in CONTAINERS and policy is None:
+            older.append(past)
+    return any(_is_lone_reply(situation, step, call) for call in older)
+
+
 def replies_through_conntrack_outlive_their_policy(situation: Situation, step: Step) -> bool:
     """A new policy stops such a connection's requests. The programs allow what the host's conntrack calls a reply."""
     last_policy = max((at for at, past in enumerate(situation.past) if isinstance(past, SetPolicy)), default=0)
@@ -399,6 +415,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     tagged_frames_from_a_host,
     full_maps_forget_udp,
     policies_guess_the_server_by_its_port,
+    policies_take_the_next_speaker_for_the_client,
     replies_through_conntrack_outlive_their_policy,
     conntrack_remembers_denied_datagrams,
     nat_chooses_its_own_ports,
