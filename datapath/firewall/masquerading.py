@@ -19,9 +19,6 @@ from datapath.firewall.expressions import (
 )
 from datapath.firewall.nftables import match
 
-CHAIN = "translate-source"
-"""Masquerades a connection. `postrouting` decides which ones come here."""
-MASQUERADE = {"goto": {"target": CHAIN}}
 LOCAL_SETS = {4: "local4", 6: "local6"}
 """By IP version, the sets of address ranges in which containers see the original source address."""
 HAIRPIN_SETS = {4: "own4", 6: "own6"}
@@ -32,8 +29,9 @@ FOLLOWED = 1 << 24
 """The packet mark bit for traffic from local containers. It must match `bpf/host.h`."""
 KUBE_PROXY_MASQUERADE = 1 << 14
 """The packet mark bit with which kube-proxy requests masquerading. Its own rule clears the bit, or else a tunnel's
-outer packet would be masqueraded too (Kubernetes issue 88986). Our masquerading comes first, and skips that rule,
-so it also chooses a random source port in its place."""
+outer packet would be masqueraded too (Kubernetes issue 88986). Our masquerading comes first, and skips that rule."""
+MASQUERADE: tuple[Json, ...] = (clear_mark(KUBE_PROXY_MASQUERADE), {"masquerade": None})
+"""Unlike kube-proxy's rule, this keeps the source port if it can, so connections survive a conntrack flush."""
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 
 
@@ -47,20 +45,12 @@ def sets(desired: NatRules) -> Iterator[Json]:
         yield {"name": HAIRPIN_SETS[version], "type": [kind, kind], **limits}
 
 
-def rules(desired: NatRules, versions: tuple[int, ...]) -> Iterator[tuple[str, str, tuple[Json, ...]]]:
-    """Yield the chain, comment and expressions of each rule."""
-    is_requested = match({"&": [MARK, KUBE_PROXY_MASQUERADE]}, 0, "!=")
-    at_random = {"masquerade": {"flags": "fully-random"}}
-    yield CHAIN, "for kube-proxy", (is_requested, clear_mark(KUBE_PROXY_MASQUERADE), at_random)
-    yield CHAIN, "others", ({"masquerade": None},)
-    yield from (("postrouting", *rule) for rule in _postrouting_rules(desired, versions))
-
-
-def _postrouting_rules(desired: NatRules, versions: tuple[int, ...]) -> Iterator[tuple[str, tuple[Json, ...]]]:
+def rules(desired: NatRules, versions: tuple[int, ...]) -> Iterator[tuple[str, tuple[Json, ...]]]:
+    """Yield the comment and expressions of each rule in `postrouting`."""
     is_not_followed, accept = match({"&": [MARK, FOLLOWED]}, 0), {"accept": None}
     for cidr in (*desired.networks, *desired.closed):
         between = (match_address("saddr", cidr), match_address("daddr", cidr), IS_TRANSLATED)
-        yield f"not followed {cidr}", (*between, is_not_followed, MASQUERADE)
+        yield f"not followed {cidr}", (*between, is_not_followed, *MASQUERADE)
     for version in versions:
         yield from _hairpin_rules(version)
     for version, name in LOCAL_SETS.items():
@@ -78,9 +68,9 @@ def _postrouting_rules(desired: NatRules, versions: tuple[int, ...]) -> Iterator
     for cidr in (*desired.masqueraded, *desired.closed):
         to_subnet, not_from_subnet = match_address("daddr", cidr), match_address("saddr", cidr, "!=")
         from_subnet, not_to_subnet = match_address("saddr", cidr), match_address("daddr", cidr, "!=")
-        yield f"in {cidr}", (to_subnet, not_from_subnet, MASQUERADE)
+        yield f"in {cidr}", (to_subnet, not_from_subnet, *MASQUERADE)
         label = "closed" if cidr in desired.closed else "out"
-        yield f"{label} {cidr}", (from_subnet, not_to_subnet, not_to_bridge, MASQUERADE)
+        yield f"{label} {cidr}", (from_subnet, not_to_subnet, not_to_bridge, *MASQUERADE)
 
 
 def _hairpin_rules(version: int) -> Iterator[tuple[str, tuple[Json, ...]]]:
@@ -88,4 +78,4 @@ def _hairpin_rules(version: int) -> Iterator[tuple[str, tuple[Json, ...]]]:
     sender, receiver, hairpin_set = ip_field("saddr", version), ip_field("daddr", version), f"@{HAIRPIN_SETS[version]}"
     record_source = {"set": {"op": "update", "elem": {"concat": [sender, sender]}, "set": hairpin_set}}
     yield f"sender {version}", (IS_TRANSLATED, record_source)
-    yield f"itself {version}", (IS_TRANSLATED, match({"concat": [sender, receiver]}, hairpin_set), MASQUERADE)
+    yield f"itself {version}", (IS_TRANSLATED, match({"concat": [sender, receiver]}, hairpin_set), *MASQUERADE)

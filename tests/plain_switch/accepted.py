@@ -390,6 +390,23 @@ def nat_chooses_its_own_ports(situation: Situation, step: Step) -> bool:
     return len(clients) > 1 and any(FlushConntrack(host) in situation.past for host in EXPOSED if host in clients)
 
 
+def masquerading_keeps_the_port(situation: Situation, step: Step) -> bool:
+    """kube-proxy's own rule gives a host's call of a cluster IP a random port. Ours comes first, and keeps the port.
+
+    Such a call then survives a flush, but it can take the tuple of a direct connection that conntrack has forgotten.
+    """
+    if not isinstance(step, Datagram | Connect) or step.source not in EXPOSED:
+        return False
+    flushes = (at for at, past in enumerate(situation.past) if past == FlushConntrack(step.source))
+    forgotten = (past for past in situation.past[: max(flushes, default=0)] if isinstance(past, Datagram | Connect))
+    return any(
+        (past.source, past.source_port, past.port) == (step.source, step.source_port, step.port)
+        and situation.end_at(past.target) == situation.end_at(step.target)
+        and (past.via == Via.CLUSTER_IP) != (step.via == Via.CLUSTER_IP)
+        for past in forgotten
+    )
+
+
 def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> bool:
     """A flush makes the twin forget who has opened a connection. weavenet keeps that in its own maps."""
     has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
@@ -419,6 +436,7 @@ AVOIDED: tuple[Callable[[Situation, Step], bool], ...] = (
     replies_through_conntrack_outlive_their_policy,
     conntrack_remembers_denied_datagrams,
     nat_chooses_its_own_ports,
+    masquerading_keeps_the_port,
     conntrack_holds_the_twins_policy_state,
 )
 
