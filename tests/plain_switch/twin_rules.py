@@ -6,6 +6,7 @@ Sources: "Connections through host NAT" in `datapath.md`, `expose.md`, `services
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterable, Iterator
 
 from tests.plain_switch.host_rules import IP, server_socket
@@ -127,7 +128,15 @@ def _may_not_send(container: str) -> Iterator[str]:
     for version, source, destination in ADDRESS_FIELDS:
         for cidr in _other_subnets(container, version):
             yield from (f"{source} {cidr}", f"{destination} {cidr}")
+    yield from map(_solicits, _other_subnets(container, 6))
     yield from _outside_own_subnets(container)
+
+
+def _solicits(cidr: str) -> str:
+    """Match a neighbour solicitation whose target is in a subnet. nftables 1.0.6 has no name for that field."""
+    subnet = ipaddress.IPv6Network(cidr)
+    prefix = int(subnet.network_address) >> (128 - subnet.prefixlen)
+    return f"icmpv6 type nd-neighbor-solicit @th,64,{subnet.prefixlen} {prefix:#x}"
 
 
 def _may_not_receive(container: str) -> Iterator[str]:
