@@ -343,13 +343,18 @@ def replies_through_conntrack_outlive_their_policy(situation: Situation, step: S
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
     """The programs drop a call of a service only after conntrack has recorded it, unlike a rule in `forward`.
 
-    If the endpoint is on a plain port, its own datagrams between the same ports then count as replies.
+    The endpoint's own datagrams between the same ports then count as replies, if they pass that conntrack: from a plain
+    port to the client, or to the host that has masqueraded the client.
     """
-    if not isinstance(step, Datagram) or step.source not in situation.places:
-        return False
     has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
+    if not has_policy or not isinstance(step, Datagram):
+        return False
     calls = (past for past in situation.past if isinstance(past, Datagram) and past.via != Via.DIRECT)
-    return has_policy and any(call.source in CONTAINERS and _is_lone_reply(situation, step, call) for call in calls)
+    return any(
+        (call.target, call.port, call.source_port) == (step.source, step.source_port, step.port)
+        and (step.target == call.source if step.source in situation.places else step.target in EXPOSED)
+        for call in calls
+    )
 
 
 def _may_be_denied(situation: Situation, request: Request) -> bool:
