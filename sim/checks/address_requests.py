@@ -14,10 +14,9 @@ from collections.abc import Iterator
 from core.facts.index import FactIndex
 from core.facts.keys import takeover_key
 from core.facts.types import TakeoverRecord
-from core.ipam.address_range import hosts_of
 from core.replica import Replica
-from core.types import address_of, cidr_of
-from sim.checks.availability import AvailabilityChecks
+from core.types import address_of
+from sim.checks.availability import AvailabilityChecks, spans_of
 from sim.checks.rings import RingChecks, ring_of
 from sim.checks.working_paths import SETTLED_US, WorkingPaths
 from sim.expected.state import Pending, Violation
@@ -143,12 +142,11 @@ class AddressRequestChecks:
         universe = host.config.universe
         if universe is None:
             return False
-        spans = [universe.clip(cidr_of(subnet).subnet)] if subnet else [hosts_of(part) for part in universe.parts]
         donors = [donor for donor in self._world.hosts if donor.index in needs and _share_a_ring(host, donor)]
         return all(
             span is None
             or any(self._availability.free_count(donor, span, host) >= needs[donor.index] for donor in donors)
-            for span in spans
+            for span in spans_of(universe, subnet)
         )
 
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key, retired_key
 from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord
-from core.ipam.address_range import hosts_of
+from core.ipam.address_range import Universe, hosts_of
 from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, SLOTS_MAX, slot_block
 from core.networks.claims import SUBNET_SIZE, overlaps
 from core.types import Address, Subnet, cidr_of, subnet_of
@@ -56,6 +56,11 @@ class _History:
     apart_us: int = 0
     """When it last lacked a working connection to a permanent host."""
     has_slot: bool = False
+
+
+def spans_of(universe: Universe, subnet: str) -> list[tuple[int, int] | None]:
+    """Return where a request needs an address: in its subnet, or else in each part. None is outside the range."""
+    return [universe.clip(cidr_of(subnet).subnet)] if subnet else [hosts_of(part) for part in universe.parts]
 
 
 class AvailabilityChecks:
@@ -156,7 +161,7 @@ class AvailabilityChecks:
             return False
         if user.network:
             return self._has_subnet(host, user) and self._has_room_in_slots(host, user)
-        return all(self._has_room(host, part) for part in universe.parts)
+        return all(span is not None and self._has_room(host, span) for span in spans_of(universe, pending.subnet))
 
     # The exceptions.
 
@@ -249,7 +254,7 @@ class AvailabilityChecks:
             if record.network and cidr_of(text).address // SLOT_SIZE % BLOCK_SIZE in slots
             if read_attachment_key(key)[0] not in users
         ]
-        count = len(slots) or int(self._has_room(host, block) or self._is_promised_a_slot(host, block))
+        count = len(slots) or int(self._has_room(host, hosts_of(block)) or self._is_promised_a_slot(host, block))
         return len(users) + len(stale) <= count * SLOT_SIZE
 
     def _is_promised_a_slot(self, host: Host, block: Subnet) -> bool:
@@ -260,9 +265,9 @@ class AvailabilityChecks:
             return False
         return self._history(host).has_slot or (self._calm_snapshots > 0 and self._is_undisturbed())
 
-    def _has_room(self, host: Host, subnet: Subnet) -> bool:
-        """Return whether a host owns enough unused addresses in a subnet for all of its pending requests."""
-        return self.free_count(host, hosts_of(subnet), host) >= len(self._simulation.expected.pending[host.index])
+    def _has_room(self, host: Host, span: tuple[int, int]) -> bool:
+        """Return whether a host owns enough unused addresses in `[lo, hi)` for all of its pending requests."""
+        return self.free_count(host, span, host) >= len(self._simulation.expected.pending[host.index])
 
     def _owned(self, host: Host, lo: int, hi: int) -> list[tuple[int, int]]:
         """Return the parts of `[lo, hi)` that a host owns, both according to all disks and as far as it has heard."""

@@ -17,6 +17,7 @@ from sim.actions import (
     Pause,
     Reinstall,
     Reset,
+    Split,
     Start,
 )
 
@@ -90,3 +91,8 @@ def test_host_may_keep_its_last_address_for_a_request_that_also_needs_another_on
         Step(9_000, Attach("ann", "web", "net:10.32.0.0/30")),
     )
     assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/30,fd00::/126", "seed", 10_000, steps, kernels=True)).violation
+
+
+def test_host_that_is_cut_off_need_not_start_a_container_in_a_subnet_that_others_own() -> None:
+    steps = (Step(0, Split(("relay",))), Step(0, Attach("ann", "web", "net:10.32.0.0/23")))
+    assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/22", "seed", 20_000, steps)).violation
