@@ -29,8 +29,8 @@ TARGETS = {
         "tests/sim/",
         "tests/sim/test_concurrent_writes.py::test_warning",
         "tests/sim/test_concurrent_writes.py::test_write_straight",
-        # The main paths in a real kernel, with real agents, and with Docker.
-        "tests/kernel/bpf/test_forwarding.py",
+        # The eBPF programs, and the main paths in a real kernel, with real agents, and with Docker.
+        "tests/kernel/bpf/",
         "tests/kernel/checks/test_cni_result.py",
         "tests/kernel/checks/test_foreign_rules.py::test_common_ruleset",
         "tests/kernel/checks/test_kernel_features.py",
@@ -41,12 +41,7 @@ TARGETS = {
         "tests/kernel/test_driver_contract.py",
         "tests/kernel/test_libnetwork_mtu_contract.py",
         "tests/kernel/agents/test_passwords.py",
-        "tests/kernel/bpf/test_network_policy_single_packets.py",
-        "tests/kernel/bpf/test_ipv6_extension_headers.py",
-        "tests/kernel/bpf/test_secondary_interfaces.py",
         "tests/kernel/test_port_hold.py",
-        "tests/kernel/bpf/test_port_clash_rules.py",
-        "tests/kernel/bpf/test_learning.py",
         "tests/docker/test_attach.py",
     ),
     "test-system": (
@@ -58,6 +53,10 @@ TARGETS = {
         "tests/unit/adapters/shared/docker/test_shim.py::test_committed_shim_is_reproducible_from_its_source",
         "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_committed_library_is_reproducible_from_its_source",
         "tests/unit/test_sanitizers.py",
+        # Tests of the eBPF programs that need a compiler, run long, or count pings and so may need a retry.
+        "tests/kernel/bpf/test_build.py",
+        "tests/kernel/bpf/test_network_policy.py::test_upgrade_loses_no_allowed_packets",
+        "tests/kernel/bpf/test_old_and_full.py::test_allowed_traffic_arrives_and_no_other",
         # Laws, simulations and unit tests that take more than some seconds, and the simulator's own tests.
         "tests/laws/test_any_facts_laws.py",
         "tests/laws/test_compose_data_laws.py",
@@ -71,9 +70,9 @@ TARGETS = {
         "tests/sim/test_crash_points.py",
         "tests/sim/test_determinism.py",
         "tests/sim/test_ephemeral_hosts.py",
+        "tests/sim/test_growth.py::test_nothing_grows_with_past_hosts",
         "tests/sim/test_mobility.py",
         "tests/sim/test_password_change.py",
-        "tests/sim/test_profiles.py::test_further_seeds",
         "tests/sim/test_public_addresses.py",
         "tests/sim/test_purge.py",
         "tests/sim/test_rare.py",
@@ -157,6 +156,7 @@ TARGETS = {
         "tests/sim/test_gossip.py",
         "tests/sim/test_message_text.py",
         "tests/sim/test_mutants.py",
+        "tests/sim/test_profiles.py::test_further_seeds",
         "tests/sim/test_restored_facts.py",
         "tests/sim/test_seeds.py",
         "tests/sim/test_shrink.py",
