@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from core.effects import Dial
+from core.effects import Answer, Dial
 from core.events import CommandReceived, Connect, DialFailed, DialProgressed, DialStage, Forget, LinkUp
 from core.facts.keys import home_key, link_key, peer_key
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, put
@@ -21,7 +21,8 @@ from core.mesh.connections.dialler import (
     STALE_MS,
     WAIT_MIN_MS,
 )
-from core.protocol.messages import Deltas, Have, Need
+from core.mesh.connections.operator_splits import DECIDE
+from core.protocol.messages import Deltas, Digest, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
 from crdt.store import Store
@@ -241,6 +242,24 @@ def test_ipv6_addresses_are_dialled_only_when_no_ipv4_address_answers() -> None:
     assert [dial.target for dial in of(failed, Dial)] == ["[fd00::9]:6783"]
 
 
+@pytest.mark.parametrize(("address", "dialled"), [("10.0.0.77:40000", ["10.0.0.77:6783"]), ("10.0.0.9:40001", [])])
+def test_peer_is_discovered_at_its_new_address_although_the_graph_is_the_same(address: str, dialled: list[str]) -> None:
+    host, store = Playbook(config()), Store()
+    host.start()
+    host.session(1, LOW, host="10.0.0.1")
+    identity = store.write(Origin(HIGH, 1), [put(peer_key(), PeerRecord("n9", "", 6783, 0))])
+    host.hears(1, Deltas((identity,)))
+
+    def dials_after_report(seen_at: str) -> list[str]:
+        link = store.write(Origin(LOW, 1), [put(link_key(HIGH), LinkRecord(seen_at, False, True, ""))])
+        effects = host.hears(1, Deltas((link,)))
+        host.advance(1_000)
+        return [dial.target for dial in of([*effects, *host.fire_timer("mesh/routes")], Dial)]
+
+    assert dials_after_report("10.0.0.9:40000") == ["10.0.0.9:6783"]
+    assert dials_after_report(address) == dialled
+
+
 def test_a_target_with_an_ipv6_address_is_recognised_however_it_is_written() -> None:
     for target in ("FD00:0::9", "[fd00::9]", "[fd00::9]:6783"):
         host = Playbook(config(targets=(target,)))
@@ -313,3 +332,14 @@ def test_connect_after_forget_restores_dialling_and_discovery() -> None:
         host.happens(CommandReceived(RequestId(2), Connect((target,), replace=False)))
         host.link_down(1)
         assert dialled_in_an_hour(host) >= {target, "10.0.0.11:6783"}
+
+
+@pytest.mark.parametrize(("after_ms", "responses"), [(1_999, 0), (2_000, 1), (2_001, 1), (60_000, 1)])
+def test_forget_responds_after_two_seconds_even_if_its_timer_is_late(after_ms: int, responses: int) -> None:
+    host = host_between_two_networks()
+    host.hears(1, Digest(host.replica.store.digest.root))
+    host.advance(1_000)
+    host.fire_timer("mesh/routes")
+    assert not of(host.happens(CommandReceived(RequestId(1), Forget((PEER_ADDRESS,)))), Answer)
+    host.advance(after_ms)
+    assert len(of(host.fire_timer(DECIDE), Answer)) == responses

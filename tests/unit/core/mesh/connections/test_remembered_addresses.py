@@ -183,3 +183,15 @@ def test_large_network_dials_a_remembered_peer_only_while_it_is_unreachable(
     context.write(on_lan if is_on_lan else put(last_addresses_key(), LastAddresses((f"{HIGH} {TARGET}",), ())))
     reach(context, *[HIGH] * is_reachable)
     assert dials_soon(context, ()) != is_reachable
+
+
+@pytest.mark.parametrize(("members", "remembered"), [(15, 15), (16, 16), (17, 16), (20, 16)])
+def test_at_most_16_members_are_remembered_on_shared_subnets(members: int, remembered: int) -> None:
+    context = on_one_lan()
+    for number in range(100, 100 + members):
+        peer, cidr = PeerName(f"02:00:00:00:01:{number:02x}"), f"192.168.1.{number}/24"
+        introduce(context, peer)
+        publish(context, peer, put(underlay_key(), UnderlayRecord((cidr,), 1500, 1500, dialable=(cidr,))), HOME)
+        link = LinkRecord(f"192.168.1.{number}:6783", True, True, "fastdp", by_shared_subnet=True)
+        context.write(put(link_key(peer), link))
+    assert len(RememberedAddresses(context, OwnLinks(context)).update().on_subnets) == remembered
