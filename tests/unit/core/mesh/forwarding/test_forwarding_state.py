@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
@@ -10,6 +12,7 @@ from core.kernel.objects import (
     Tap,
     Tunnel,
 )
+from core.types import ShortId
 from tests.unit.core.frames import PEER_SHORT_ID, SESSION, DatapathHost
 from tests.unit.core.playbook import HIGH
 
@@ -57,3 +60,24 @@ def test_transport_change_updates_next_hops_and_trees_but_not_the_graph() -> Non
     remote = next(item for item in slow if isinstance(item, BroadcastTree) and item.parent is not None)
     assert (own.children, own.sleeved) == (((PEER_SHORT_ID, "10.0.0.9"),), (PEER_SHORT_ID,))
     assert (remote.parent, remote.parent_number) == ("10.0.0.9", PEER_SHORT_ID)
+
+
+@pytest.mark.parametrize(
+    ("is_large", "is_connected", "next_hops"),
+    [(True, True, [NextHop(ShortId(77), ShortId(77), "10.0.0.9", 6784, FASTDP)]), (True, False, []), (False, True, [])],
+    ids=["direct path", "closed direct path", "full mesh"],
+)
+def test_unpublished_link_is_a_next_hop_only_in_a_large_network_and_while_it_is_connected(
+    is_large: bool, is_connected: bool, next_hops: list[NextHop]
+) -> None:
+    host = DatapathHost()
+    host.accept(1)
+    host.receive_peer_facts(1)
+    host.path_up(FASTDP)
+    if not is_connected:
+        host.link_down(1)
+    links = host.replica.mesh.sessions.own_links
+    links.is_sparse = is_large
+    links.withdraw(HIGH)
+    assert not host.replica.mesh.next_hops
+    assert host.desired_objects(NextHop) == next_hops
