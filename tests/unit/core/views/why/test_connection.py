@@ -10,6 +10,7 @@ import pytest
 from core.containers.description import PAUSED, READY, UNHEALTHY
 from core.events import NameAdd, PolicyExplain, PolicySet, ServiceSet
 from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts
+from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.policy.policy_host import policy
 
 FINE = "the network is fine; if connections fail, check that db listens on 0.0.0.0:6379"
@@ -174,6 +175,24 @@ def test_notes_name_what_dns_may_do_differently() -> None:
     assert "no DNS relay" not in shop.why()
     web.change(endpoints=(replace(web.description.endpoints[0], has_relay=False),))
     assert "shop-web-1 has no DNS relay" in shop.why()
+
+
+@pytest.mark.parametrize(
+    ("client", "server", "listen"),
+    [
+        (("10.2.0.2/24",), ("10.2.0.3/24",), "0.0.0.0:6379"),
+        (("10.2.0.2/24", "fd00::2/64"), ("10.2.0.3/24", "fd00::3/64"), "0.0.0.0:6379"),
+        (("fd00::2/64",), ("10.2.0.3/24", "fd00::3/64"), "[::]:6379"),
+        (("10.2.0.2/24", "fd00::2/64"), ("fd00::3/64",), "[::]:6379"),
+    ],
+)
+def test_server_must_listen_on_ipv6_if_one_end_has_no_ipv4_address(
+    client: tuple[str, ...], server: tuple[str, ...], listen: str
+) -> None:
+    host = DockerHost()
+    host.attach("web", "web", addresses=client)
+    host.attach("db", "db", addresses=server)
+    assert f"check that db listens on {listen}," in host.command(PolicyExplain("web", "db", "6379"))
 
 
 def test_names_without_a_container() -> None:

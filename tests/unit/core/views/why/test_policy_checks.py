@@ -13,8 +13,9 @@ from core.facts.keys import underlay_key
 from core.facts.types import UnderlayRecord
 from core.kernel.plan import EXPOSED
 from core.services.status import EndpointStatus, ServiceStatus
-from core.types import Instant
+from core.types import Address, Instant, address_of
 from core.views.why.connection import explain_connection
+from tests.unit.core.containers.compose_hosts import ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import ME
 from tests.unit.core.policy.policy_host import annotated, policy
@@ -77,6 +78,7 @@ def uncovered() -> DockerHost:
         ("pod", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
         ("pod", LAN, "22", "denied", "denied", "egress of default/pod"),
         (HOST, "pod", "22", "allowed", "allowed", "always reaches its own containers"),
+        (HOST, "db", "80", "allowed", "allowed", "always reaches its own containers"),
     ],
 )
 def test_verdict_follows_the_path(
@@ -92,6 +94,39 @@ def test_verdict_follows_the_path(
     text, other = (host.command(PolicyExplain(source, target, port)) for host in (covered, uncovered))
     assert (text.partition(":")[0], other.partition(":")[0]) == (with_annotation, without), text + other
     assert detail in text
+
+
+@pytest.fixture(scope="module")
+def two_hosts() -> ComposeHosts:
+    """`db` publishes a port on `vps`, which is `HOST`. `near` runs there too, and `far` on `home`, which is `LAN`."""
+    hosts = ComposeHosts()
+    bridge = Endpoint("bridge", "e1", "172.17.0.2/16", has_gateway=True, is_bridge=True)
+    hosts.vps.describe("db", endpoints=(bridge,), published=("0.0.0.0 5432 80/tcp",))
+    for last, (host, name) in enumerate(((hosts.vps, "db"), (hosts.vps, "near"), (hosts.home, "far")), 2):
+        host.attach(name, addresses=(f"10.2.0.{last}/24",))
+    for host, address in ((hosts.vps, HOST), (hosts.home, LAN)):
+        host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{address}/24",), 0, 1376))
+    hosts.vps.command(PolicySet((annotated(policy("all", RULES)),), "anna"))
+    hosts.wait()
+    return hosts
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "port", "verdict", "detail"),
+    [
+        ("near", HOST, "22", "allowed", "always reaches its own host"),
+        ("far", LAN, "22", "allowed", "always reaches its own host"),
+        ("near", LAN, "22", "denied", "egress of default/near"),
+        ("far", HOST, "22", "denied", "egress of default/far"),
+        ("near", HOST, "5432", "denied", "counts as 127.0.0.1"),
+        ("far", HOST, "5432", "allowed", f"it arrives from {LAN}"),
+    ],
+)
+def test_verdict_depends_on_the_host_of_the_source(
+    two_hosts: ComposeHosts, source: str, target: str, port: str, verdict: str, detail: str
+) -> None:
+    text = two_hosts.vps.command(PolicyExplain(source, target, port))
+    assert (text.partition(":")[0], detail in text) == (verdict, True), text
 
 
 def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
@@ -117,6 +152,7 @@ def test_sidecar_takes_the_routes_of_its_owner() -> None:
         (API, True, (80,), "denied", f"it arrives from {API}"),
         (LAN, False, (80,), "denied", "it arrives from 10.32."),
         (API, False, (80, 81), "allowed", "connections to 1 of its 2 endpoints are denied"),
+        (API, False, (80, 81, 82), "allowed", "connections to 2 of its 3 endpoints are denied"),
     ],
 )
 def test_export_is_followed_to_its_endpoints(
@@ -124,10 +160,31 @@ def test_export_is_followed_to_its_endpoints(
 ) -> None:
     host = host_with(policy("all", {**RULES, "ingress": [*RULES["ingress"], {"ports": [{"port": 81}]}]}))
     host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (), False))
+    (pod,) = host.replica.policy.tables.classes.workloads[ME, "pod"].addresses
+    text = explain_export(host, client, *((pod, port) for port in ports), is_kept=is_kept)
+    assert (text.partition(":")[0], detail in text) == (verdict, True), text
+
+
+@pytest.mark.parametrize(("endpoint", "gateway"), [("10.2.1.7", "10.2.1.1"), ("10.2.2.7", "10.2.2.1")])
+def test_export_connects_from_the_hosts_address_in_the_subnet_of_the_endpoint(endpoint: str, gateway: str) -> None:
+    host = host_with(policy("all", RULES))
+    host.attach("server", addresses=(f"{endpoint}/24",))
+    gateways = ("10.2.1.1/24", "10.2.2.1/24")
+    host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, gateways, False))
+    assert f"it arrives from {gateway}\n" in explain_export(host, LAN, (address_of(endpoint), 80))
+
+
+@pytest.mark.parametrize(("port", "verdict"), [(5432, "allowed"), (80, "denied")])
+def test_egress_rules_apply_to_the_endpoint_of_an_export_on_the_clients_own_host(port: int, verdict: str) -> None:
+    host = host_with(policy("all", {**RULES, "ingress": [{}]}))
+    text = explain_export(host, "pod", (address_of(host.attach("server")), port))
+    assert (text.partition(":")[0], "egress of default/pod" in text) == (verdict, True), text
+
+
+def explain_export(host: DockerHost, client: str, *targets: tuple[Address, int], is_kept: bool = False) -> str:
+    """Explain a connection to port 8080 of the host, which exports local endpoints with these addresses and ports."""
     snapshot = host.replica.snapshot(Instant(0, 0))
-    (pod,) = snapshot.policy.tables.classes.workloads[ME, "pod"].addresses
-    endpoints = tuple(EndpointStatus(pod, port, ME, "") for port in ports)
+    endpoints = tuple(EndpointStatus(address, port, ME, "") for address, port in targets)
     export = ServiceStatus("web", "export", "tcp", 8080, (), (), "tcp", endpoints, "", 0, keeps_client_address=is_kept)
     snapshot = replace(snapshot, reported=replace(snapshot.reported, services=(export,)))
-    text = explain_connection(snapshot, client, HOST, "8080").text
-    assert (text.partition(":")[0], detail in text) == (verdict, True), text
+    return explain_connection(snapshot, client, HOST, "8080").text
