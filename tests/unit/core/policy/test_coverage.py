@@ -125,15 +125,27 @@ def test_interface_that_cannot_be_covered_is_reported(endpoint: Endpoint, settin
     assert (why in text, "annotations" in text, uncovered) == (True, False, (f"name-db on me ({why})",))
 
 
-def test_interface_that_cannot_be_covered_is_listed_beside_a_direction_without_the_annotation() -> None:
+@pytest.mark.parametrize(
+    ("endpoints", "uncovered"),
+    [
+        (
+            (DOCKER0, Endpoint("lan", "e2", "192.168.1.2/24")),
+            ("name-db on me (Docker's own network lan: that is not a bridge)",),
+        ),
+        ((DOCKER0,), ()),
+    ],
+)
+def test_only_an_interface_that_cannot_be_covered_is_listed_beside_a_direction_without_the_annotation(
+    endpoints: tuple[Endpoint, ...], uncovered: tuple[str, ...]
+) -> None:
     host = DockerHost()
-    host.describe("db", endpoints=(DOCKER0, Endpoint("lan", "e2", "192.168.1.2/24")))
+    host.describe("db", endpoints=endpoints)
     host.attach("db")
     egress = policy("out", {"podSelector": {}, "policyTypes": ["Egress"]})
     host.command(PolicySet((annotated(policy("in", {"podSelector": {}})), egress), "anna"))
     status = describe(host.replica.policy._context, host.replica.policy.snapshot())
     listed = [one.uncovered for one in status.policies]
-    assert listed == [("name-db on me (Docker's own network lan: that is not a bridge)",), ()]
+    assert listed == [uncovered, ()]
 
 
 @pytest.mark.parametrize(
