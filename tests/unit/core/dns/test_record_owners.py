@@ -1,4 +1,4 @@
-"""Tests which Compose projects reserve a DNS name."""
+"""Tests which Compose projects reserve or depend on a DNS name."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from core.dns.record_owners import RecordOwners
 from core.dns.records import network_key
 from core.facts.keys import container_key, inventory_key
 from core.facts.removed_peers import retire
-from core.facts.types import InventoryRecord, put
+from core.facts.types import ContainerRecord, InventoryRecord, gone, put
 from tests.unit.core.contexts import context_of, introduce, link_to, publish
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.playbook import LOW, ME
@@ -42,3 +42,12 @@ def test_reservation_ends_when_its_host_is_removed_and_resumes_when_it_returns()
     publish(context, LOW, link_to(ME))
     assert owners.refresh() == [WEB]
     assert owners.projects_reserving(WEB) == ("shop",)
+
+
+def test_name_is_refreshed_when_a_project_starts_or_stops_depending_on_it() -> None:
+    context, owners = reserving()
+    owners.refresh()
+    publish(context, LOW, put(container_key("c8"), replace(CONTAINER, project="blog", reserved=(), needs=(WEB,))))
+    assert (owners.refresh(), owners.projects_needing(WEB)) == ([WEB], ("blog",))
+    publish(context, LOW, gone(container_key("c8"), ContainerRecord))
+    assert (owners.refresh(), owners.projects_needing(WEB)) == ([WEB], ())
