@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from core.config import PURGE_MS
 from core.context import FixedNetwork
 from core.facts.keys import forgotten_key, home_key, peer_key
+from core.facts.removed_peers import retire
 from core.facts.types import ForgottenRecord, HomeRecord, PeerRecord, PurgedRecord, put
 from core.membership.purge import CHECK_MS, TIMER, Purge
 from core.types import PeerName
@@ -34,6 +37,19 @@ class Purger:
         self._host.cluster.now_ms = now_ms
         self._host.do(lambda: self._purge.timer(TIMER))
         return self.context.facts.has(PurgedRecord)
+
+
+@pytest.mark.parametrize(("state", "is_checking"), [("member", False), ("left", True), ("removed", True)])
+def test_checks_start_when_a_peer_has_left_or_was_removed(state: str, is_checking: bool) -> None:
+    host = one_host()
+    context, purge = host.context, Purge(host.context, host.allocator)
+    introduce(context, FIRST, version=VERSION)
+    if state != "left":
+        publish(context, FIRST, put(home_key(), HomeRecord("10.32.0.0/26", "")))
+    if state == "removed":
+        context.write(retire(context, FIRST, ()))
+    host.do(purge.facts_changed)
+    assert (TIMER in host.timers) == is_checking
 
 
 def test_peer_is_purged_after_a_day_without_waiting_for_members_that_are_unreachable() -> None:

@@ -7,8 +7,8 @@ from dataclasses import replace
 from core.config import SeedMode
 from core.effects import EmitLog
 from core.events import Allocate
-from core.facts.keys import decided_key, promise_key, proposal_key
-from core.facts.types import RingClaim, SeedAccepted, SeedPromise, SeedProposal, TargetRecord, put
+from core.facts.keys import decided_key, peer_key, promise_key, proposal_key
+from core.facts.types import PeerRecord, RingClaim, SeedAccepted, SeedPromise, SeedProposal, TargetRecord, put
 from core.ipam.address_range import universe_of
 from core.ipam.ring.bootstrap import divide, ring_id_of
 from core.types import Address, Instant, PeerName
@@ -248,6 +248,18 @@ def test_other_hosts_store_the_seed_decision_while_the_five_are_unreachable() ->
     cluster.heal()
     cluster.settle()
     assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5]
+
+
+def test_changing_facts_do_not_prolong_the_wait_for_copies_of_the_seed_decision() -> None:
+    cluster = large_cluster()
+    host = cluster.hosts[-1]
+    for now_ms in range(0, 4_000, 500):
+        cluster.now_ms = now_ms
+        host.do(lambda now_ms=now_ms: host.context.write(put(peer_key(), PeerRecord(f"h{now_ms}", "0", 6783, 0))))
+        host.do(host.allocator.facts_changed)
+        for name in [name for name, due_ms in host.timers.items() if due_ms <= now_ms]:
+            host.fire(name)
+    assert hosts_with_decision(cluster) == [1, 2, 3, 4, 5, 12]
 
 
 def test_acceptor_refuses_a_lower_ballot_even_if_the_promised_proposal_is_gone() -> None:
