@@ -34,6 +34,7 @@ class Host:
 
     def leave_free(self, size: int) -> None:
         """Add or delete other facts until slightly less than `size` bytes are free, and let the publisher react."""
+        assert size >= 0, "the stream would grow without a limit"
         context = self.context
         while context.size_left < size:
             context.write(Change(self._fillers.pop(), "filler", None), replaced_size=FILLER_SIZE)
@@ -62,6 +63,13 @@ def test_fact_is_written_only_if_more_than_its_time_differs(host: Host) -> None:
 def test_decision_cannot_be_declared(host: Host) -> None:
     with pytest.raises(AssertionError, match="ShortIdRecord is not DERIVED"):
         host.publisher.publish("id/self", ShortIdRecord(1))
+
+
+@pytest.mark.parametrize(("free_kib", "published"), [(156, ["labels"]), (154, [])])
+def test_facts_are_evicted_when_less_than_154_kib_are_free(host: Host, free_kib: int, published: list[str]) -> None:
+    host.publish("labels", Priority.LABELS)
+    host.leave_free(free_kib * 1024)
+    assert list(host.published()) == published
 
 
 def test_largest_fact_of_the_lowest_priority_is_evicted_first(host: Host) -> None:
