@@ -17,6 +17,7 @@ QUERY = b"\x12\x34\x01\x00\0\1\0\0\0\0\0\0" + b"\x03web\x07example\0" + b"\0\x01
         pytest.param(b"web", b"wEB", True, id="letter case"),
         pytest.param(b"web", b"www", False, id="name"),
         pytest.param(b"\0\x01\0\x01", b"\0\x1c\0\x01", False, id="type AAAA"),
+        pytest.param(b"\0\x01\0\x01", b"\x01\x01\0\x01", False, id="type CAA"),
         pytest.param(b"\0\x01\0\x01", b"\0\x01\0\x03", False, id="class"),
         pytest.param(b"\x34\x01\x00", b"\x34\x01\x10", False, id="checking disabled"),
     ],
