@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from core.defaults import DNS_SERVER_SUBNET
 from tests.unit.adapters.docker_plugin.playback import PluginHarness
 from tests.unit.adapters.docker_plugin.watch_harness import WatchHarness
@@ -57,3 +59,22 @@ def test_container_on_two_networks_gets_each_route_once_also_from_the_next_proce
             assert await destinations(plugin, "two", "b") == ["224.0.0.0/4", DNS_SERVER_SUBNET]
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(
+    ("driver", "subnets", "is_outdated"),
+    [
+        ("weavemesh", ["10.32.0.0/12"], False),
+        ("weavemesh", ["10.40.0.0/16"], False),
+        ("weavemesh", ["10.2.0.0/16"], True),
+        ("weavemesh", ["10.32.0.0/12", "fd00:32::/64"], False),
+        ("weavemesh", ["10.2.0.0/16", "fd00:32::/64"], True),
+        ("weavemesh", [], False),
+        ("bridge", ["10.2.0.0/16"], False),
+    ],
+)
+def test_our_network_is_outdated_if_its_ipv4_subnet_is_outside_the_range(
+    tmp_path: Path, driver: str, subnets: list[str], is_outdated: bool
+) -> None:
+    network = {"Driver": driver, "IPAM": {"Driver": driver, "Config": [{"Subnet": subnet} for subnet in subnets]}}
+    assert WatchHarness(tmp_path).default.is_outdated(network) is is_outdated

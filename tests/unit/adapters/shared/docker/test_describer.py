@@ -98,6 +98,12 @@ def test_other_interfaces_include_the_hidden_gateway(networks: Any, is_internal:
     assert [(item.network, item.has_gateway) for item in endpoints if not item.is_ours] == others
 
 
+def test_only_endpoints_on_our_networks_have_the_namespace() -> None:
+    inspected = container({"Pid": 77}, {"NetworkSettings": {"Networks": {"weave": OURS, "bridge": BRIDGE}}})
+    endpoints = DESCRIBER.describe(inspected, WEAVE).endpoints
+    assert {item.network: item.netns for item in endpoints} == {"bridge": "", "weave": "/proc/77/ns/net"}
+
+
 @pytest.mark.parametrize("key", ["weave", "n1"])
 def test_joining_container_has_its_aliases_and_labels_but_no_address_of_its_last_run(key: str) -> None:
     networks = {key: {**OURS, "EndpointID": "old", "Aliases": ["api"]}, "back": {**BRIDGE, "Links": ["/db:/one/sql"]}}
