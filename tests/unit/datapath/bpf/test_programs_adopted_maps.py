@@ -71,3 +71,25 @@ def test_policy_maps_are_taken_from_containers_if_the_overlay_port_has_no_progra
     with pytest.raises(OSError, match="no memory"):
         programs.Programs(1)
     assert not is_open(inherited["doors"])
+
+
+@pytest.mark.parametrize(
+    ("name", "shape", "is_reusable"),
+    [
+        pytest.param("macs", (9, 8, 16, 4096), True, id="same shape"),
+        pytest.param("macs", (1, 8, 16, 4096), False, id="type"),
+        pytest.param("macs", (9, 4, 16, 4096), False, id="key size"),
+        pytest.param("macs", (9, 8, 12, 4096), False, id="value size"),
+        pytest.param("macs", (9, 8, 16, 1024), False, id="smaller"),
+        pytest.param("macs", (9, 8, 16, 8192), False, id="larger"),
+        pytest.param("flows", (9, 8, 16, 1024), True, id="smaller connection map"),
+        pytest.param("flows", (9, 8, 16, 8192), True, id="larger connection map"),
+        pytest.param("flows", (9, 8, 12, 4096), False, id="value size of a connection map"),
+    ],
+)
+def test_adopted_map_has_the_same_shape_except_for_the_capacity_of_a_connection_map(
+    monkeypatch: pytest.MonkeyPatch, name: str, shape: tuple[int, ...], is_reusable: bool
+) -> None:
+    monkeypatch.setattr(syscall, "map_shape", lambda _: shape)
+    spec = elf.MapSpec(name, kind=9, key_size=8, value_size=16, max_entries=4096, flags=0)
+    assert programs._is_reusable(7, spec) is is_reusable
