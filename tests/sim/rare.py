@@ -127,12 +127,13 @@ RARE: dict[str, Scenario] = {
         (20_000, FailKernelOperations(B, 0, "refused")),
     ),
     "attachments.waited-for-turn": build_scenario(
-        # A host is exposed while it is allocating an address for its first service.
+        # A host is exposed while it is saving the address for its first service.
         2,
         60,
         (5_000, Attach(A, "c1")),
+        (9_000, SlowDisk(A, 2_000)),
         (10_000, Export(A, 1)),
-        (10_000, Expose(A)),
+        (11_000, Expose(A)),
     ),
     "commits.retry-too-early": build_scenario(
         2,
