@@ -98,9 +98,6 @@ TARGETS = {
         "tests/unit/datapath/sleeve/test_neighbour_quiet_links.py",
         "tests/unit/mutants/test_main.py",
         "tests/unit/sim/",
-        # The main recipes of the Compose guide.
-        "tests/docs/test_compose.py::test_a_database_keeps_its_data",
-        "tests/docs/test_compose.py::test_traefik_publishes_a_project",
     ),
     "test-compatibility": (
         # Other kernels, distributions and libraries, and the benchmarks.
@@ -156,7 +153,9 @@ TARGETS = {
         "tests/kernel/dns/test_same_as_glibc.py",
         "tests/kernel/sleeve/test_hostile_datagrams.py",
         "tests/kubernetes/test_idle_connections.py",
+        "tests/laws/test_any_facts_laws.py::test_malformed_fact_of_an_own_previous_incarnation",
         "tests/sim/test_conflicting_rings.py",
+        "tests/sim/test_crash_points.py::test_no_crash_between_two_effects",
         "tests/sim/test_gossip.py",
         "tests/sim/test_message_text.py",
         "tests/sim/test_mutants.py",
