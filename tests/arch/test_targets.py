@@ -47,7 +47,7 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
     [
         ("tests/unit/core/test_new.py::test_one", "test"),
         ("tests/unit/test_sanitizers.py::test_one", "test-system"),
-        ("tests/kernel/firewall/test_overlay_firewall.py::test_one", "test"),
+        ("tests/kernel/firewall/test_vpn_loop.py::test_one", "test"),
         ("tests/kernel/test_new.py::test_one", "test-system"),
         ("tests/sim/test_new.py::test_one", "test"),
         ("tests/docker/versions/test_new.py::test_one[newest-spread]", "test-system"),
