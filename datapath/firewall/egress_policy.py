@@ -22,6 +22,7 @@ from pyroute2.netlink.rtnl.fibmsg import FR_ACT_BLACKHOLE
 
 from core.kernel.policy_objects import ANY_PROTOCOL, EgressFirewall, EgressRule, EgressRules, PolicyDrop, SetId
 from datapath.firewall import nftables
+from datapath.firewall.expressions import version_of
 from datapath.firewall.nat import VOUCHED
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.services import PLAIN_NAME
@@ -173,7 +174,7 @@ def _script(wanted: EgressFirewall, bridge: str) -> str:
         lines += [f'{rule} comment "{comment}"' for comment, rule in rules]
         lines.append("}")
     for version in VERSIONS:
-        own = (f"{address} : goto set{set_id}" for address, set_id in wanted.sources if _version(address) == version)
+        own = (f"{address} : goto set{set_id}" for address, set_id in wanted.sources if version_of(address) == version)
         elements = ", ".join(own)
         content = f"elements = {{ {elements} }}" if elements else ""
         lines.append(f"map sources{version} {{ type ipv{version}_addr : verdict; {content} }}")
@@ -210,7 +211,7 @@ def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str
     }
     for rule_set in wanted.rules:
         chains[f"set{rule_set.out_of}"] = [*map(_outside_rule, rule_set.rules), ("rest", "goto refused")]
-    networks = [(f"network {cidr}", f"{VERSIONS[_version(cidr)]} daddr {cidr} {allowed}") for cidr in wanted.networks]
+    networks = [(f"network {cidr}", f"{VERSIONS[version_of(cidr)]} daddr {cidr} {allowed}") for cidr in wanted.networks]
     sources = [(f"sources{version}", f"{ip} saddr vmap @sources{version}") for version, ip in VERSIONS.items()]
     chains["judge"] = [
         ("unmarked", f"meta mark & {PENDING} == 0 accept"),
@@ -233,14 +234,14 @@ def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str
     chains["answers"] = [
         ("to containers", f'oifname "{bridge}" goto vouch'),
         # A reply from behind a linked bridge is tracked only there; see `datapath.firewall.linked_bridges`.
-        *((f"to {cidr}", f"{VERSIONS[_version(cidr)]} daddr {cidr} goto vouch") for cidr in wanted.networks),
+        *((f"to {cidr}", f"{VERSIONS[version_of(cidr)]} daddr {cidr} goto vouch") for cidr in wanted.networks),
     ]
     return chains
 
 
 def _outside_rule(rule: EgressRule) -> tuple[str, str]:
     action, target = ("allow", "goto allowed") if rule.is_allowed else ("deny", "goto refused")
-    version = _version(rule.cidr)
+    version = version_of(rule.cidr)
     text = f"meta nfproto ipv{version}"
     if not rule.cidr.endswith("/0"):
         text += f" {VERSIONS[version]} daddr {rule.cidr}"
@@ -290,7 +291,3 @@ def _parse(comments: list[str]) -> Iterator[EgressRule]:
     for match in filter(None, map(RULE.fullmatch, comments)):
         action, cidr, *numbers = match.groups()
         yield EgressRule(action == "allow", cidr, *map(int, numbers))
-
-
-def _version(text: str) -> int:
-    return 6 if ":" in text else 4

@@ -1,4 +1,4 @@
-"""Matches and statements in the JSON form of nft, for the table of `datapath.firewall.nat`."""
+"""Parts of nftables rules. Matches and statements are in the JSON form of nft."""
 
 from __future__ import annotations
 

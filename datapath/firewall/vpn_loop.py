@@ -7,8 +7,8 @@ address from which a packet arrives, and the other host may lack these rules.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
+from datapath.firewall.expressions import Json
 from datapath.firewall.nftables import match
 
 PORTS = [4242, 9993, 41641]
@@ -17,8 +17,6 @@ SETS = {"hosts4": ("ip", "ipv4_addr"), "hosts6": ("ip6", "ipv6_addr")}
 """The sets of other hosts' overlay addresses, with their protocols and types."""
 DIRECTIONS = {"output": ("sport", "daddr"), "input": ("dport", "saddr")}
 """By chain, the fields that hold the local port and the remote address."""
-
-Json = dict[str, Any]  # of nft
 
 
 def sets(addresses: Sequence[str]) -> Iterator[Json]:
