@@ -110,11 +110,19 @@ class AddressRequestChecks:
                 return not any(other.config.peer == owner and _share_a_ring(host, other) for other in members)
         donors = [other for other in members if other.replica is not None and not self._is_removing(other)]
         # A donor may keep its last address for a request of its own that also needs one from a full subnet.
-        needs = {donor.index: 2 if donor is not host and self._has_allocations(donor) else 1 for donor in donors}
+        needs = {donor.index: 2 if donor is not host and self._competes(donor, pending) else 1 for donor in donors}
         return pending.kind in ALLOCATIONS and not self._can_be_granted(host, pending.subnet, needs)
 
-    def _has_allocations(self, host: Host) -> bool:
-        return any(pending.kind in ALLOCATIONS for pending in self._simulation.expected.pending[host.index].values())
+    def _competes(self, donor: Host, pending: Pending) -> bool:
+        """Return whether a donor waits for an address that could also answer another host's request."""
+        universe = donor.config.universe
+        if universe is None:
+            return False
+        requests = self._simulation.expected.pending[donor.index].values()
+        own = [
+            span for request in requests if request.kind in ALLOCATIONS for span in spans_of(universe, request.subnet)
+        ]
+        return any(_overlap(ours, theirs) for ours in own for theirs in spans_of(universe, pending.subnet))
 
     def _can_form_ring(self, members: list[Host]) -> bool:
         """Return whether some of the hosts that must converge have a ring, or are enough to create one."""
@@ -161,6 +169,10 @@ def waiting_text(simulation: Simulation, host: Host, pending: Pending) -> str:
     reasons = [wait.why for wait in (status.ipam.pending if status.ipam else ()) if wait.ident in names]
     reasons += [item.waits_for for item in status.attachments if item.container in names]
     return f"{text}: {next(filter(None, reasons), 'the agent gives no reason')}"
+
+
+def _overlap(one: tuple[int, int] | None, other: tuple[int, int] | None) -> bool:
+    return one is not None and other is not None and one[0] < other[1] and other[0] < one[1]
 
 
 def _share_a_ring(one: Host, other: Host) -> bool:
