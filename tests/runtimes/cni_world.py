@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import platform
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -45,6 +46,11 @@ class CniHost:
     def inside(self, netns: str, *args: str) -> str:
         """Run a command in a network namespace and return its output; it must succeed."""
         return self.run("A", "nsenter", f"--net={netns}", "--", *args)
+
+    def address(self) -> str:
+        """Return the host's address on the overlay. It depends on the tests that have allocated addresses earlier."""
+        (address,) = re.findall(r"inet (10\.[\d.]+)/12 ", self.run("A", "ip", "-4", "address", "show", "weave"))
+        return address
 
     def invoke(
         self, command: str, container: str = "", netns: str = "", config: object = CONFIG, **variables: str

@@ -16,7 +16,7 @@ from tests.runtimes.cni_world import CONFIG, CniHost
 from tests.runtimes.runtime_world import Runtimes, need
 from tests.support.waiting import eventually
 
-SHOW = "ip -o -4 addr show eth0; ip route; ping -c1 -w5 10.32.0.1"
+SHOW = "ip -o -4 addr show eth0; ip route; ping -c1 -w5 $(ip route | awk '/^default/ {print $3}')"
 RATE_BITS, BURST_BITS = 8_000_000, 1_000_000
 TRANSFER = """
 import ctypes, os, socket, subprocess, sys, threading, time
@@ -201,7 +201,7 @@ def test_ctr_run_attaches_a_container_and_detaches_it_on_exit(runtimes: Runtimes
     runtimes.ctr("images", "import", str(image))
     stdout = runtimes.ctr("run", "--rm", "--cni", BOX, "one", "/bin/sh", "-c", SHOW)
     assert re.search(r"eth0 +inet 10\.\d+\.\d+\.\d+/12 ", stdout), stdout
-    assert "default via 10.32.0.1" in stdout
+    assert f"default via {runtimes.host.address()} " in stdout
     assert "1 packets received" in stdout
     assert "default-one" not in runtimes.run("weave", "ps")
 
@@ -239,7 +239,7 @@ def test_podman_with_cni_publishes_ports_and_sets_static_ip_and_mac(runtimes: Ru
         output = runtimes.podman("exec", name, "/bin/ip", "addr", "show", "eth0")
         assert "10.32.77.7/12" in output
         assert "02:00:00:00:77:07" in output
-        fetch = ("busybox", "nc", "-w5", "10.32.0.1", "8099")
+        fetch = ("busybox", "nc", "-w5", runtimes.host.address(), "8099")
         stdout = runtimes.run("sh", "-c", f"printf 'GET /cgi-bin/who HTTP/1.0\r\n\r\n' | {' '.join(fetch)}")
         assert "200 OK" in stdout
     finally:

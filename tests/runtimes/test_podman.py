@@ -40,7 +40,7 @@ def lost(podman: Podman) -> str:
 def test_container_gets_an_address_a_default_route_and_dns(podman: Podman, web: str) -> None:
     output = podman.podman("run", "--rm", "--network", "weave:ip=10.32.99.9", BOX, "/bin/sh", "-c", SHOW)
     assert "inet 10.32.99.9/12 " in output
-    assert "default via 10.32.0.1 dev eth0" in output
+    assert f"default via {podman.host.address()} dev eth0" in output
     assert "nameserver 169.254.53.53\n" in output
     assert "search weave.local\n" in output
     assert output.endswith(f"{web[:12]} [::ffff:10.32.99.9]"), "the server is reached by its alias"
@@ -68,7 +68,7 @@ def test_dns_option_servers_are_reached_through_a_relay_unless_the_user_lists_ou
 
 def test_published_port_is_reachable_from_host_containers_and_localhost(podman: Podman, web: str) -> None:
     for run_client in (podman.run, lambda *args: podman.podman("run", "--rm", "--network", "weave", BOX, *args)):
-        assert web[:12] in run_client("/bin/busybox", "wget", "-qO-", f"http://10.32.0.1:8098/{WHO}")
+        assert web[:12] in run_client("/bin/busybox", "wget", "-qO-", f"http://{podman.host.address()}:8098/{WHO}")
     assert web[:12] in podman.run("busybox", "wget", "-qO-", f"http://127.0.0.1:8098/{WHO}")
 
 
@@ -89,13 +89,15 @@ def test_network_connect_reload_and_disconnect_work_on_a_running_container(podma
     podman.podman("network", "rm", "extra")
 
 
+@pytest.mark.usefixtures("web")
 def test_plugin_errors_are_shown_in_podmans_output(podman: Podman) -> None:
     create = podman.command("network", "create", "--driver", "weave-net", "--subnet", "10.90.0.0/16", "far")
     assert (
         "weave: --subnet 10.90.0.0/16: range 10.90.0.0/16 out of bounds: 10.32.0.0/12" in podman.try_run(*create).stderr
     )
-    run = podman.command("run", "--rm", "--network", "weave:ip=10.32.0.1", BOX, "/bin/true")
-    assert "weave: address 10.32.0.1 is already owned by weave:expose" in podman.try_run(*run).stderr
+    address = podman.host.address()
+    run = podman.command("run", "--rm", "--network", f"weave:ip={address}", BOX, "/bin/true")
+    assert f"weave: address {address} is already owned by weave:expose" in podman.try_run(*run).stderr
 
 
 def test_container_killed_without_teardown_is_cleaned_up(podman: Podman, host: CniHost, lost: str) -> None:
