@@ -38,7 +38,7 @@ def test_no_prefix_is_listed_twice() -> None:
 )
 def test_every_listed_file_and_test_exists(prefix: str) -> None:
     """A renamed file or test would silently move to the `make` target of its directory."""
-    file, _, test = prefix.partition("::")
+    file, _, test = prefix.partition("[")[0].partition("::")
     assert f"def {test}" in (ROOT / file).read_text("utf-8")
 
 
@@ -52,7 +52,7 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
         ("tests/sim/test_new.py::test_one", "test"),
         ("tests/docker/versions/test_new.py::test_one[newest-spread]", "test-system"),
         ("tests/docker/versions/test_new.py::test_one[installed-spread]", "test-compatibility"),
-        ("tests/chaos/test_fixed_seeds.py::test_one[seed1-installed]", "test-system"),
+        ("tests/chaos/test_fixed_seeds.py::test_one[seed2-newest]", "test-system"),
         ("tests/new/test_new.py::test_one", "test-system"),
         ("tests/machines/test_new.py::test_one", "test-machines"),
     ],
