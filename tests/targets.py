@@ -4,7 +4,7 @@ Entries are prefixes of node IDs: a directory, a file, `file::test` or `file::te
 every test has exactly one target, and a new file gets that of its directory. Each run reports its slowest files.
 
 `make test` must finish within 8 minutes on two cores, never retries, and has only the packages of `setup.sh quick`.
-`make test-system` has the main paths, and keeps `.ci/run` within 70 minutes.
+`make test-system` has the main paths, and must keep `.ci/run` within 70 minutes.
 `make test-compatibility` runs nightly and for releases.
 """
 
@@ -181,7 +181,7 @@ TARGETS = {
         "tests/kernel/agents/test_continuity_etcd.py",
         "tests/kernel/agents/test_nebula.py",
         "tests/sim/test_dask_cluster.py",
-        # Further faults and options of features whose main paths are in `make test-system`.
+        # Slow tests of features, options and faults with real agents.
         "tests/docker/test_ephemeral_shutdown.py",
         "tests/docker/test_saved_config.py::test_a_plain_daemon_keeps_its_key",
         "tests/docker/test_saved_config.py::test_another_data_directory",
