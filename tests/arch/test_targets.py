@@ -42,6 +42,15 @@ def test_every_listed_file_and_test_exists(prefix: str) -> None:
     assert f"def {test}" in (ROOT / file).read_text("utf-8")
 
 
+def test_every_listed_case_exists() -> None:
+    """Only collection reveals the cases of a parametrized test."""
+    cases = [prefix for prefix in PREFIXES if prefix.endswith("]")]
+    files = sorted({case.partition("::")[0] for case in cases})
+    command = (sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", *files)
+    collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
+    assert [case for case in cases if case not in collected] == []
+
+
 @pytest.mark.parametrize(
     ("node_id", "target"),
     [
