@@ -40,11 +40,10 @@ class _Request:
 
     id: RequestId
     intent: Intent
-    write: Write | None = None
-    key: str = ""
-    """The key of that write."""
-    is_replaced: bool = False
-    """A later command has written the same key, so a write of this one may never be visible."""
+    writes: dict[str, Write] = field(default_factory=dict)
+    """By key. Of several removals of one name that are executed together, the last gets the writes of all."""
+    replaced: OrderedSet[str] = field(default_factory=OrderedSet)
+    """The keys that a later command has written, so that a write of this one may never be visible."""
     held: dict[str, OrderedSet[Write]] | None = None
     """By key, the writes that the host held once it had the command and had caught up."""
 
@@ -89,8 +88,9 @@ class WriteObserver:
                 request.held = {key: self._held(agent, replica, key) for key in request.intent.keys}
                 self._note_predecessors(request)
         for request in reversed(agent.requests):
-            if request.write is None and not request.is_replaced:
-                self._find_write(host, replica, request)
+            for key in request.intent.keys:
+                if key not in request.writes and key not in request.replaced:
+                    self._find_write(host, replica, request, key)
 
     def answered(self, host: Host, answer: Answer) -> None:
         """Record an acknowledgement. Raises: Violation."""
@@ -98,9 +98,9 @@ class WriteObserver:
         requests = [request for request in agent.requests if request.id == answer.request]
         agent.requests = [request for request in agent.requests if request.id != answer.request]
         for request in requests if isinstance(answer.reply, Ok) else ():
-            if request.write is not None:
-                request.write.disks.add(host.disk.lifetime)
-            elif not request.is_replaced and not self._is_unchanged(request):
+            for write in request.writes.values():
+                write.disks.add(host.disk.lifetime)
+            if not (request.writes or request.replaced or self._is_unchanged(request)):
                 raise Violation(f"I29: {host.name} acknowledged a change of {request.intent.keys[-1]}, but made none")
 
     def snapshot(self) -> None:
@@ -142,32 +142,33 @@ class WriteObserver:
                 knowledge.policies_changed_us = self._simulation.world.now_us
             knowledge.possible[key] = possible
 
-    def _find_write(self, host: Host, replica: Replica, request: _Request) -> None:
+    def _find_write(self, host: Host, replica: Replica, request: _Request, key: str) -> None:
         """Look for a fact that the host has just written for a request."""
         agent, now_ms = self._agents[host.index], host.clock.at(self._simulation.world.now_us).wall_ms
-        for key in request.intent.keys:
-            record = record_of(replica, host.config.peer, key)
-            if record is None or record.at_ms != now_ms or not request.intent.is_met_by(record):
-                continue
-            history = self._writes.by_key.setdefault(key, [])
-            reached = [write for write in history if write in agent.reached]
-            indirect = (earlier for write in reached for earlier in write.may_replace)
-            write = Write(value_of(record), host.name, now_ms, OrderedSet((*reached, *indirect)))
-            history.append(write)
-            agent.reached.add(write)
-            agent.written.add(write)
-            for earlier in agent.requests[: agent.requests.index(request)]:
-                earlier.is_replaced |= earlier.write is None and key in earlier.intent.keys
-            request.write, request.key = write, key
-            self._note_predecessors(request)
-            self._update_possible(host, (write,))
+        record = record_of(replica, host.config.peer, key)
+        if record is None or record.at_ms != now_ms or not request.intent.is_met_by(record):
             return
+        history = self._writes.by_key.setdefault(key, [])
+        reached = [write for write in history if write in agent.reached]
+        indirect = (earlier for write in reached for earlier in write.may_replace)
+        write = Write(value_of(record), host.name, now_ms, OrderedSet((*reached, *indirect)))
+        history.append(write)
+        agent.reached.add(write)
+        agent.written.add(write)
+        for earlier in agent.requests[: agent.requests.index(request)]:
+            if key in earlier.intent.keys:
+                earlier.replaced.add(key)
+        request.writes[key] = write
+        self._note_predecessors(request)
+        self._update_possible(host, (write,))
 
     def _note_predecessors(self, request: _Request) -> None:
-        if request.write is not None and request.held is not None:
-            history = self._writes.by_key[request.key]
-            earlier = [write for write in history[: history.index(request.write)] if write in request.held[request.key]]
-            request.write.must_replace.add_all((*earlier, *replaced_by(earlier)))
+        if request.held is None:
+            return
+        for key, write in request.writes.items():
+            history = self._writes.by_key[key]
+            earlier = [other for other in history[: history.index(write)] if other in request.held[key]]
+            write.must_replace.add_all((*earlier, *replaced_by(earlier)))
 
     def _held(self, agent: _Agent, replica: Replica, key: str) -> OrderedSet[Write]:
         """Return the writes in a host's facts, and those of this agent, which it may just have overwritten."""

@@ -11,6 +11,7 @@ import pytest
 from adapters.agent.http.policy_text import policies_text
 from core.events import PolicySet
 from core.health.problems import Problem
+from core.policy.registry import PolicyRegistry
 from sim.actions import (
     ApplyPolicy,
     BackUp,
@@ -26,6 +27,7 @@ from sim.actions import (
     Start,
     StepClock,
 )
+from sim.expected.state import Violation
 from sim.faults.policies import SPECS
 from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_11_0
@@ -157,6 +159,53 @@ def test_write_straight_after_a_start_replaces_what_the_host_has_missed_whatever
     network.perform(Start(B))
     network.write((B, 0))
     assert (network.in_force(), network.warnings()) == ({0}, [])
+
+
+NAMESPACED, CLUSTER_WIDE = 0, 4
+"""Versions of the two kinds, which are different policies although they share a name."""
+
+
+def network_whose_host_b_has_missed(version: int) -> Network:
+    network = Network("policy", TWO)
+    network.write((A, None))
+    network.do(Kill(B))
+    network.write((A, version))
+    return network
+
+
+@pytest.mark.parametrize(
+    ("missed", "waiting", "in_force"),
+    [
+        (NAMESPACED, (None, CLUSTER_WIDE), {CLUSTER_WIDE}),
+        (CLUSTER_WIDE, (None, NAMESPACED), {NAMESPACED}),
+        (NAMESPACED, (None, CLUSTER_WIDE, None), {None}),
+        (CLUSTER_WIDE, (None, NAMESPACED, None), {None}),
+    ],
+)
+def test_write_straight_after_a_start_removes_the_kind_of_policy_that_has_the_name_at_its_turn(
+    missed: int, waiting: tuple, in_force: set
+) -> None:
+    network = network_whose_host_b_has_missed(missed)
+    network.perform(Start(B), *(network.step_for(B, version) for version in waiting))
+    network.settle()
+    assert (network.in_force(), network.warnings(), network.simulation.refused) == (in_force, [], [])
+
+
+def test_write_straight_after_a_start_is_in_the_model_once_with_what_it_replaces() -> None:
+    network = network_whose_host_b_has_missed(NAMESPACED)
+    network.perform(Start(B), RemovePolicy(B, 1), ApplyPolicy(B, 1, CLUSTER_WIDE), RemovePolicy(B, 1))
+    network.settle()
+    *earlier, removal = network.simulation.expected.writes.by_key["policy/default/p1"]
+    assert ([write.host for write in earlier], str(removal)) == (["a", "a", "a"], "the removal from b")
+    assert all(write in removal.must_replace for write in earlier)
+
+
+def test_write_straight_after_a_start_does_not_excuse_a_missing_one_of_another_name(monkeypatch) -> None:
+    network = network_whose_host_b_has_missed(NAMESPACED)
+    monkeypatch.setattr(PolicyRegistry, "_key_of", lambda _registry, _name: "policy/default/other")
+    network.perform(Start(B), RemovePolicy(B, 1), ApplyPolicy(B, 2, NAMESPACED))
+    with pytest.raises(Violation, match="I29: b acknowledged a change of policy/default/p1, but made none"):
+        network.settle()
 
 
 def test_dropping_former_targets_does_not_undo_a_removal() -> None:
