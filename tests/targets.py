@@ -16,6 +16,7 @@ from tests.support.releases import (
     VERSION_0_10_0,
     VERSION_0_11_0,
     VERSION_0_12_0,
+    VERSION_0_13_0,
 )
 
 TARGETS = {
@@ -258,6 +259,7 @@ OLDER_VERSIONS = {
         VERSION_0_10_0,
         VERSION_0_11_0,
         VERSION_0_12_0,
+        VERSION_0_13_0,
     ),
 }
 """The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""

@@ -17,6 +17,7 @@ VERSION_0_10_0 = "da7dc5c9"
 VERSION_0_11_0 = "99c593f9"
 VERSION_0_12_0 = "feffd838"
 VERSION_0_13_0 = "72cabf58"
+VERSION_0_14_0 = "d2c1393a"
 
 
 def has_release(commit: str) -> bool:

@@ -40,6 +40,7 @@ from tests.support.releases import (
     VERSION_0_11_0,
     VERSION_0_12_0,
     VERSION_0_13_0,
+    VERSION_0_14_0,
     released_weave,
 )
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -69,6 +70,7 @@ LOW_PORT, HIGH_PORT = 80, 65_000
         VERSION_0_11_0,
         VERSION_0_12_0,
         VERSION_0_13_0,
+        VERSION_0_14_0,
     ],
 )
 def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
