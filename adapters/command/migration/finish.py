@@ -20,7 +20,8 @@ from adapters.shared.last_launch import last_settings
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
 from adapters.shared.weave_net.paths import GATEWAY_CONTAINER
-from core.membership.migration import OldPeer, remaining
+from core.config import WEAVE_NET
+from core.membership.migration import OldPeer, Range, remaining
 
 LARGE_MTU = f"""\
 NOTE: Weave Net ran without its fast datapath, so the MTU is {MTU_MAX}. For the best speed, run this on each host:
@@ -37,7 +38,7 @@ def finish(dead: Sequence[str], *, is_dry: bool) -> None:
         log("The migration is finished; 'weave import --clean' removes what Weave Net has left on this host")
         return
     free = [tuple(entry) for entry in migration["Unclaimed"]]
-    left = remaining(_old_peers(), free, {peer.name for peer in migrated})
+    left = remaining(_old_peers(free), free, {peer.name for peer in migrated})
     lost = [peer for peer in migrated if peer.name in dead or peer.nickname in dead]
     # Without the gateway's fact, an earlier attempt has taken the ranges over already.
     if migration["Gateway"] or migration["Unclaimed"]:
@@ -95,7 +96,7 @@ def _check_gateway_is_lost(host: str, migrated: Sequence[OldPeer], dead: Sequenc
         )
 
 
-def _old_peers() -> tuple[OldPeer, ...]:
+def _old_peers(unclaimed: Sequence[Range]) -> tuple[OldPeer, ...]:
     """Return Weave Net's peers as the gateway sees them, or else as this host's router last did. Raises: Failure."""
     saved = state.load()
     if gateway.is_here():
@@ -108,6 +109,9 @@ def _old_peers() -> tuple[OldPeer, ...]:
             # A gateway that has restarted no longer knows the nicknames of unreachable hosts.
             nicknames = {peer.name: peer.nickname for peer in (saved.old.peers if saved is not None else ())}
             return tuple(replace(peer, nickname=peer.nickname or nicknames.get(peer.name, "")) for peer in report.peers)
+        if saved is None:
+            # A Kubernetes node saves no report, so the owners are known only as in `weave status ipam`.
+            return (OldPeer(WEAVE_NET, WEAVE_NET, False, tuple(unclaimed)),)
     if saved is None:
         raise Failure("this host was not migrated from Weave Net; run 'weave import --finish' on one that was")
     return tuple(OldPeer(peer.name, peer.nickname, False, peer.ranges) for peer in saved.old.peers)
