@@ -1,4 +1,4 @@
-"""`weave import` on two hosts with systemd and Docker. Recorded responses and a plain bridge stand in for Weave Net.
+"""`weave import` on hosts with systemd and Docker. Recorded responses and a plain bridge stand in for Weave Net.
 
 The recordings are of Weave Net 2.8.1 on three hosts. `tests/migration` runs the same steps against the real one.
 """
@@ -18,7 +18,10 @@ from tests.migration.hosts import namespace_hosts
 from tests.migration.network import IMAGE, PASSWORD, SCRIPT, Host, Network, add_unit, drop_input, on_all
 from tests.support.docker_daemon import pytestmark as needs_docker
 
-pytestmark = [*NEEDS, *needs_docker]
+NEEDS_PYTHON = pytest.mark.skipif(
+    not Path("/usr/bin/python3").exists(), reason="the stand-in for Weave Net needs Debian's python3"
+)
+pytestmark = [*NEEDS, *needs_docker, NEEDS_PYTHON]
 RECORDED = Path(__file__).parent / "weave_net"
 CONTAINERS = {"host1": ("p1", "10.32.0.1/12"), "host2": ("p2", "10.44.0.0/12")}
 """As in the recordings."""
@@ -59,8 +62,6 @@ GATEWAY = "/var/lib/weave/weave-net/gateway"
 
 @pytest.fixture
 def network(tmp_path: Path) -> Iterator[Network]:
-    if not Path("/usr/bin/python3").exists():
-        pytest.skip("the stand-in for Weave Net needs Debian's python3")
     with namespace_hosts(tmp_path, 2) as hosts:
         migration = Network(hosts, "weave")
         on_all(hosts, lambda host: start_stand_in(migration, host, tmp_path))
@@ -77,6 +78,8 @@ def start_stand_in(network: Network, host: Host, directory: Path) -> None:
     entries = report["DNS"]["Entries"]
     entries[:] = [entry for entry in entries if entry["Hostname"][:2] in ("p1", "p2", "p3", "pr")]
     next(entry for entry in entries if entry["Origin"] == peer_name)["ContainerID"] = container
+    if len(network.hosts) == 1:
+        report["Router"].update(Peers=[{"Name": peer_name, "NickName": host.name}], Connections=None)
     if host.name == "host2":
         links = [{"Name": peer["Name"], "Address": "", "Established": True} for peer in report["Router"]["Peers"]]
         link = {"Name": "02:00:00:00:00:99", "Address": "192.0.2.1:40000", "Established": True}
@@ -148,3 +151,15 @@ def test_hosts_migrate_one_by_one_while_weave_net_containers_stay_reachable(netw
     network.check_reachable("p2", ["p1"])
     host2.run(f"weave policy apply - <<'EOF'{ISOLATE_P1}EOF")
     network.wait_for(host2, "docker exec p2 ping -c1 -W2 10.32.0.1; :", "100% packet loss")
+
+
+def test_last_host_of_weave_net_migrates_and_the_lost_ones_must_be_named(tmp_path: Path) -> None:
+    with namespace_hosts(tmp_path, 1) as (host,):
+        network = Network([host], "weave")
+        start_stand_in(network, host, tmp_path)
+        assert "This host is migrated" in network.migrate(host, "--first")
+        assert "may own addresses and are unreachable" in host.try_run("weave import --finish").stderr
+        network.migrate(host, "--finish --dead host2 host3")
+        network.start(host, "new")
+        network.check_addresses()
+        network.check_reachable("new", ["p1"])

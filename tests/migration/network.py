@@ -97,8 +97,10 @@ class Network:
                 host.run(f"CHECKPOINT_DISABLE=1 {environment} {SCRIPT} launch --password '{PASSWORD}' {options}")
 
         on_all(self.hosts, launch)
+        others = len(self.hosts) - 1
+        connections = rf"\({others} established" if others else "Connections: 0"
         for host in self.hosts:
-            self.wait_for(host, "curl -s 127.0.0.1:6784/status", rf"\({len(self.hosts) - 1} established")
+            self.wait_for(host, "curl -s 127.0.0.1:6784/status", connections)
 
     def start(self, host: Host, name: str, options: str = "", *, docker: str = PROXY) -> None:
         host.run(f"{docker} run -d --init=false --stop-timeout 0 --name {name} {options} small")

@@ -1,7 +1,8 @@
 """Stands in for Weave Net's router in a container: serves a recorded report and the DNS routes, and forwards nothing.
 
 As the migration gateway it creates a bridge and logs handshakes. It reports the hosts in /gateway/stopped as
-disconnected. If /gateway/split exists, one of its connections has met another ring.
+disconnected. If /gateway/split exists, one of its connections has met another ring. Like the real router, a gateway
+knows peers, the ring and DNS records only from the routers that it dials.
 """
 
 import json
@@ -16,6 +17,7 @@ from urllib.parse import parse_qs, urlsplit
 
 options = dict(arg.split("=", 1) for arg in sys.argv[1:] if "=" in arg)
 is_gateway = options.get("--nickname") == "weavenet-gateway"
+targets = [arg for arg in sys.argv[1:] if not arg.startswith("-")]
 report = json.loads(Path("/report.json").read_text())
 router, entries = report["Router"], report["DNS"]["Entries"]
 
@@ -65,6 +67,10 @@ class Api(BaseHTTPRequestHandler):
 
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+if is_gateway and not targets:
+    router.update(Peers=[], Connections=None, Targets=None)
+    report["IPAM"]["Entries"] = None
+    entries.clear()
 if is_gateway:
     subprocess.run("ip link add weave type bridge && ip link set weave up", shell=True, check=True)
     mesh = socketserver.TCPServer(("", int(options["--port"])), Mesh)

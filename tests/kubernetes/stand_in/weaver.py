@@ -2,7 +2,7 @@
 """A stub of the router in Weave Net's Kubernetes add-on, and of the migration gateway. Standard library only.
 
 It switches frames over UDP between its peers and a TAP device on the bridge `weave`. Node N owns the Nth quarter of the
-IP range, and no live node owns the last quarter.
+IP range, and no live node owns the last quarter. Like the real router, a gateway has no ring until it has met a peer.
 """
 
 import contextlib
@@ -39,6 +39,7 @@ universe = ipaddress.ip_network(options["--ipalloc-range"])
 quarters = list(universe.subnets(2))
 own = {"Name": options["--name"], "NickName": options["--nickname"]}
 peers, locations, leases, lock = {}, {}, {}, threading.Lock()
+has_met_peer = threading.Event()
 
 
 def report():
@@ -52,7 +53,8 @@ def report():
         for n, part in enumerate(quarters, 1)
     ]
     router = {**own, "Port": int(options["--port"]), "Encryption": "WEAVE_PASSWORD" in os.environ, "Peers": topology}
-    return {"Router": router, "IPAM": {"Range": str(universe), "Entries": ring}}
+    has_ring = not is_gateway or has_met_peer.is_set()
+    return {"Router": router, "IPAM": {"Range": str(universe), "Entries": ring if has_ring else None}}
 
 
 def allocate(holder):
@@ -107,6 +109,7 @@ def receive():
     data, address = udp.recvfrom(65_536)
     if data[:1] == HELLO and (peer := json.loads(data[1:])) != own:
         peers[address] = peer
+        has_met_peer.set()
     elif data == GOODBYE:
         peers.pop(address, None)
     elif data[:1] == FRAME and address in peers:

@@ -98,3 +98,11 @@ def test_state_and_key_of_an_earlier_trial_are_renamed_once(tmp_path: Path) -> N
         "weave-netdata.db",
         *(f"before-import.{name}" for name in ours),
     }
+
+
+@pytest.mark.parametrize("owner", ["a", "lost"])
+def test_gateway_of_the_only_running_router_needs_no_ring(owner: str) -> None:
+    router = parse_report(document("a", ring=[("10.32.0.0", 128, "a"), ("10.32.0.128", 128, owner)]))
+    gateway = parse_report(document("gateway"))
+    assert gateway_obstacle(gateway, router) == ""
+    assert ring_difference(gateway, router) == ""
