@@ -25,7 +25,7 @@ from core.kernel.objects import FASTDP, SLEEVE
 from core.protocol.wire import decode, encode
 from core.replica import Replica
 from sim.action import Action, ActionCategory
-from sim.checks import final_state
+from sim.checks import false_warnings, final_state
 from sim.checks.address_requests import waiting_text
 from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks
@@ -253,6 +253,7 @@ class Run:
                     self._expect(expectation)
             self._stay()
             self._check_final_state()
+            false_warnings.check(self.simulation)
         except Violation as error:
             violation = str(error)
         except Exception:

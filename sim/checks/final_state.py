@@ -6,7 +6,8 @@ discovery, for hosts that no command has separated or removed.
 I50: each host's problems name its unreachable members, and no other hosts. An ephemeral host, or one that has left, is
 no problem once it has neither ranges nor containers. Nothing is expected of a host whose removal may be incomplete.
 
-`sim.run` calls this module last. A link may take as long as a dial's backoff, and users need not wait for it.
+`sim.run` calls this module after convergence. A link may take as long as a dial's backoff, and users need not wait
+for it.
 """
 
 from __future__ import annotations

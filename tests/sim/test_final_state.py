@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import pytest
+
+from core.health.diagnostic import warning
+from core.health.problems import Problem
+from core.views import problem_list
 from sim import Expectation, HostSpec, Scenario, Step, play
-from sim.actions import Attach, Heal, Retire, Split
+from sim.actions import Attach, Heal, Retire, SetContainerState, Split
 
 HOSTS = (HostSpec("vps"), HostSpec("ann", ("vps",)), HostSpec("bob", ("vps",)))
 
@@ -39,3 +44,16 @@ def test_containers_in_a_subnet_reach_only_each_other() -> None:
     )
     timed = tuple(Step(2_000, action) for action in steps)
     assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/22", "seed", 5_000, timed, expect=expect)).violation
+
+
+def test_warning_that_no_step_can_cause_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+    false_warning = warning(Problem.CONTAINER_MTU, "MTU", "the MTU is 0 in web")
+    monkeypatch.setattr(problem_list, "mtu_problems", lambda *_: [false_warning])
+    report = play(Scenario("1", HOSTS[:1], "10.32.0.0/24", "seed", 1_000))
+    assert report.violation.startswith("I51: vps reports the problem container-mtu")
+
+
+def test_warning_that_a_step_has_caused_may_remain() -> None:
+    steps = (Step(2_000, Attach("vps", "web")), Step(3_000, SetContainerState("vps", "web", "unhealthy")))
+    expect = (Expectation(5_000, ("vps",), "problems", "web on vps is unhealthy..."),)
+    assert not play(Scenario("1", HOSTS[:1], "10.32.0.0/24", "seed", 5_000, steps, expect=expect)).violation
