@@ -24,13 +24,14 @@ HOST, CONTAINER, MACHINE, GUEST = "10.32.0.9", "10.32.0.1", "10.32.0.8", "10.32.
 MACS = {HOST: "02:00:00:00:01:01", CONTAINER: "02:00:00:00:02:01", MACHINE: "02:00:00:00:08:08"}
 MACS[GUEST] = "02:00:00:00:07:07"
 PLACES = ("local container", "remote container", "plain port")
+MOVES = (*itertools.permutations(PLACES, 2), ("local container", "other local container"))
 DENY_ALL = SetId(7)
 LEARNING = 0x9000
 """The EtherType of learning frames."""
 
 
 class World:
-    """Host A has an address, two containers, and a machine on a plain port. `GUEST` moves between the `PLACES`."""
+    """Host A has an address, three containers, and a machine on a plain port. `GUEST` makes the `MOVES`."""
 
     def __init__(self) -> None:
         self.a, self.b, _ = pair()
@@ -38,6 +39,14 @@ class World:
         self.parent, self.machine, self.guest = Namespace(), Namespace(), Namespace()
         self.a.containers += [self.parent, self.machine, self.guest]
         self.a.create(*endpoint(self.parent, 3, "10.32.0.3/12"))
+        other_parent = Namespace()
+        self.a.containers.append(other_parent)
+        self.a.create(*endpoint(other_parent, 4, "10.32.0.4/12"))
+        self._parents = {
+            "local container": self.parent,
+            "other local container": other_parent,
+            "remote container": self.b.containers[0],
+        }
         self.ends = {HOST: self.a, CONTAINER: self.a.containers[0], MACHINE: self.machine}
         for namespace in (self.machine, self.guest):
             without_ipv6(namespace)
@@ -55,8 +64,7 @@ class World:
         if place == "plain port":
             ip(self.a, f"link add guest master weave up type veth peer name ethwe netns {self.guest.name}")
         else:
-            parent = self.parent if place == "local container" else self.b.containers[0]
-            ip(parent, f"link add link ethwe name ethwe netns {self.guest.name} type macvlan")
+            ip(self._parents[place], f"link add link ethwe name ethwe netns {self.guest.name} type macvlan")
         self._configure(self.guest, GUEST)
 
     def _configure(self, namespace: Namespace, address: str) -> None:
@@ -80,7 +88,7 @@ def pings(namespace: Namespace, address: str, *options: str) -> bool:
 
 
 @pytest.mark.parametrize("first_peer", [CONTAINER, HOST])
-@pytest.mark.parametrize(("old", "new"), itertools.permutations(PLACES, 2))
+@pytest.mark.parametrize(("old", "new"), MOVES)
 def test_one_unicast_frame_tells_both_tables_of_a_move(world: World, old: str, new: str, first_peer: str) -> None:
     world.move_guest(old)
     assert all(pings(world.guest, address) for address in world.ends)

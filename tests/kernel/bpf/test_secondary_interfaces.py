@@ -163,6 +163,20 @@ def test_deleted_filter_is_noticed(host: BridgedHost) -> None:
     assert not container.observed().is_intact
 
 
+def test_interrupted_change_of_the_coverage_is_noticed(host: BridgedHost, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOMEM, "no memory")
+
+    container = host.container()
+    container.enforce(DENY_ALL, DENY_ALL, egress=False)
+    wider = replace(container.port, covers_egress=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(SecondaryInterfaces, "_cover", fail)
+        assert host.execute(Verb.CHANGE, wider) != Done()
+    assert_sends(container, host, GATEWAY, arrives=True)
+    assert container.observed() == replace(wider, is_intact=False)
+
+
 def test_another_interface_of_the_container_takes_over(host: BridgedHost) -> None:
     container = host.container()
     container.enforce(DENY_ALL, DENY_ALL)

@@ -118,3 +118,10 @@ def test_dial_error_includes_the_cause_for_both_families() -> None:
         pass
     with pytest.raises(OSError, match="connection refused over IPv4, connection refused over IPv6"):
         dialled_address(port)
+
+
+def test_source_address_of_the_route_is_tried_before_the_listen_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "HEAD_START_S", TIMEOUT_S)
+    resolve_to(monkeypatch, IPV4)
+    with listening(0, IPV4) as port, asyncio.run(call("one", port, listen_address="127.0.0.2")) as sock:
+        assert sock.getsockname()[0] == IPV4

@@ -7,7 +7,8 @@ import pytest
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
-from sim.actions import ConnectTo, ForgetTarget, HostIndex, Kill
+from core.mesh.connections.operator_splits import UNDECIDED_MS
+from sim.actions import ConnectTo, ForgetTarget, HostIndex, Kill, Retire
 from sim.scenario import HostSpec
 from sim.world.names import peer_name
 from tests.sim.operators import STAR, TWO_GROUPS, D, forget, printed, problems_of
@@ -69,3 +70,13 @@ def test_only_its_own_group_holds_the_links_to_a_stopped_agent() -> None:
     key = link_key(peer_name(D))
     links = [replica_of(network, host).facts.get(peer_name(host), key, LinkRecord) for host in (A, B, C)]
     assert [link is not None for link in links] == [False, False, True]
+
+
+def test_old_command_that_separated_nobody_does_not_count_for_a_later_one() -> None:
+    network = connected(STAR)
+    network.perform(ConnectTo(B, C))
+    network.wait(2_000)
+    assert forget(network, B, A) == NOBODY_SEPARATED
+    assert all(network.perform(Retire(C)))
+    network.wait(UNDECIDED_MS)
+    assert forget(network, D, A).startswith(f"{SEPARATED}  a, b\n  d\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from collections.abc import Sequence
 
 import pytest
 
@@ -11,6 +12,7 @@ from adapters.agent.runtimes.docker import start_hold
 from adapters.agent.runtimes.docker.start_hold import StartHold
 from core.containers.description import STARTING
 from core.events import ContainerGone, PolicySet
+from core.policy.coverage import CoveredStart
 from tests.unit.adapters.agent.runtimes.docker.fake_port_hold import FakePortHold
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.policy.policy_host import annotated, policy
@@ -89,6 +91,25 @@ def test_container_is_held_while_the_kernel_lacks_its_policies() -> None:
         assert await start.is_held()
 
     start = Start()
+    asyncio.run(test())
+
+
+def test_port_that_appears_just_after_the_kernel_was_read_is_still_held(monkeypatch: pytest.MonkeyPatch) -> None:
+    def update_then_connect(starts: Sequence[CoveredStart]) -> list[CoveredStart]:
+        closed = FakePortHold.update(start.ports, starts)
+        start.ports.has_programs = False
+        start.hold.connected(HOLDER)
+        return closed
+
+    async def test() -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(start.ports, "update", update_then_connect)
+            await start.hold.begin(HOLDER, SANDBOX)
+        assert await start.is_held()
+        start.ports.has_programs = True
+        assert not await start.is_held()
+
+    start = Start().identify("app=db")
     asyncio.run(test())
 
 
