@@ -24,7 +24,7 @@ from datapath.netlink.interfaces import SCOPE_UNIVERSE, Interface
 MAP = "secondaries"
 PROGRAMS = ((tc_filters.INGRESS, "from_secondary"), (tc_filters.EGRESS, "to_secondary"))
 RESOLVERS_MAX = 6
-ENTRY = struct.Struct(f"<IHH{(2 + RESOLVERS_MAX) * ADDRESS_SIZE}s")
+ENTRY = struct.Struct(f"<IHH{2 * ADDRESS_SIZE}s{RESOLVERS_MAX * ADDRESS_SIZE}s")
 """`struct secondary`."""
 
 
@@ -33,8 +33,10 @@ class Entry(NamedTuple):
 
     primary: int
     coverage: Coverage
-    addresses: bytes = b""
-    """The IPv4 and IPv6 address of the bridge, and the host's DNS servers."""
+    bridge_addresses: bytes = b""
+    """The IPv4 and IPv6 address of the bridge."""
+    resolvers: bytes = b""
+    """The addresses of the host's DNS servers."""
 
 
 class SecondaryInterfaces:
@@ -48,8 +50,8 @@ class SecondaryInterfaces:
         self._entries: dict[int, Entry] = {}
         for keys, values in syscall.map_batches(map_fd, KEY.size, ENTRY.size):
             for (index,), fields in zip(KEY.iter_unpack(keys), ENTRY.iter_unpack(values), strict=True):
-                primary, ingress, egress, addresses = fields
-                self._entries[index] = Entry(primary, Coverage(bool(ingress), bool(egress)), addresses)
+                primary, ingress, egress, *addresses = fields
+                self._entries[index] = Entry(primary, Coverage(bool(ingress), bool(egress)), *addresses)
 
     def coverage(self, primary: int) -> Coverage:
         """Return the directions in which an interface's policies cover its container. Any thread may call this."""
@@ -58,8 +60,9 @@ class SecondaryInterfaces:
 
     def is_intact(self, primary: Interface, pairs: Iterable[Interface]) -> bool:
         """Return whether all secondary interfaces of a covered container are up to date. `pairs` are all veth pairs."""
-        wanted = self._wanted(pair for pair in pairs if pair.peer_netns_id == primary.peer_netns_id)
-        return all(self._is_current(secondary, its_primary) for secondary, its_primary in wanted.items())
+        siblings = {pair.index: pair for pair in pairs if pair.peer_netns_id == primary.peer_netns_id}
+        wanted = self._wanted(siblings.values())
+        return all(self._is_current(siblings[secondary], its_primary) for secondary, its_primary in wanted.items())
 
     def set(self, primary: int, coverage: Coverage) -> None:
         """Cover the container of an interface, or stop doing so. Another of its interfaces then takes over."""
@@ -101,17 +104,20 @@ class SecondaryInterfaces:
             if pair.peer_netns_id in primaries and is_foreign(pair)
         }
 
-    def _is_current(self, secondary: int, primary: int) -> bool:
-        entry, fds = self._entries.get(secondary), self._program_fds()
+    def _is_current(self, secondary: Interface, primary: int) -> bool:
+        entry, fds = self._entries.get(secondary.index), self._program_fds()
         if entry is None or (entry.primary, entry.coverage) != (primary, self.coverage(primary)):
             return False
-        return all(tc_filters.runs(secondary, parent, name, fds[name]) for parent, name in PROGRAMS)
+        # A pair may have been covered before Docker added it to its bridge.
+        if entry.bridge_addresses != _bridge_addresses(secondary):
+            return False
+        return all(tc_filters.runs(secondary.index, parent, name, fds[name]) for parent, name in PROGRAMS)
 
     def _cover(self, secondary: Interface, primary: int) -> None:
         # Docker keeps the DNS servers that the host had when the container started.
         before = self._entries.get(secondary.index)
-        addresses = self._addresses_for(secondary) if before is None else before.addresses
-        self._write(secondary.index, Entry(primary, self.coverage(primary), addresses))
+        resolvers = self._packed_resolvers() if before is None else before.resolvers
+        self._write(secondary.index, Entry(primary, self.coverage(primary), _bridge_addresses(secondary), resolvers))
         try:
             for parent, name in PROGRAMS:
                 attach_program(secondary.index, parent, name, self._program(name))
@@ -126,18 +132,15 @@ class SecondaryInterfaces:
             _detach(secondary)
             self._delete(secondary)
 
-    def _addresses_for(self, secondary: Interface) -> bytes:
-        own = interfaces.addresses(secondary.master or secondary.index)
-        texts = [item.cidr.partition("/")[0] for item in own if item.scope == SCOPE_UNIVERSE]
-        ipv4 = next((text for text in texts if ":" not in text), "::")
-        ipv6 = next((text for text in texts if ":" in text), "::")
-        return b"".join(map(packed_address, (ipv4, ipv6, *self._resolvers()[:RESOLVERS_MAX])))
+    def _packed_resolvers(self) -> bytes:
+        return b"".join(map(packed_address, self._resolvers()[:RESOLVERS_MAX]))
 
     def _program_fds(self) -> Mapping[str, int]:
         return {name: self._program(name) for _, name in PROGRAMS}
 
     def _write(self, index: int, entry: Entry) -> None:
-        syscall.map_update(self._map, KEY.pack(index), ENTRY.pack(entry.primary, *entry.coverage, entry.addresses))
+        value = ENTRY.pack(entry.primary, *entry.coverage, entry.bridge_addresses, entry.resolvers)
+        syscall.map_update(self._map, KEY.pack(index), value)
         self._entries[index] = entry
 
     def _delete(self, index: int) -> None:
@@ -159,6 +162,15 @@ def detach_all() -> None:
     """Detach the programs from all secondary interfaces, for `weave reset`."""
     for pair in filter(is_foreign, interfaces.interfaces(kind="veth")):
         _detach(pair.index)
+
+
+def _bridge_addresses(secondary: Interface) -> bytes:
+    """Return the host's IPv4 and IPv6 address on the bridge of a pair, or on the pair itself if it has no bridge."""
+    own = interfaces.addresses(secondary.master or secondary.index)
+    texts = [item.cidr.partition("/")[0] for item in own if item.scope == SCOPE_UNIVERSE]
+    ipv4 = next((text for text in texts if ":" not in text), "::")
+    ipv6 = next((text for text in texts if ":" in text), "::")
+    return packed_address(ipv4) + packed_address(ipv6)
 
 
 def _detach(index: int) -> None:

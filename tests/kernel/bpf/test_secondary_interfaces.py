@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import socket
 from collections.abc import Iterator
@@ -154,6 +155,26 @@ def test_new_pair_is_reported_and_covered_as_in_the_fake_kernel(host: BridgedHos
         assert host.execute(verb, container.port) == fake.execute(Op(verb, container.port)) == Done()
         assert (container.port in host.observe()) == (container.port in fake.observe()) == coverage.egress
         assert (fake.secondaries[key], has_programs(container)) == (coverage, coverage.egress)
+
+
+def test_pair_that_was_covered_before_it_joined_its_bridge_gets_the_bridges_address(host: BridgedHost) -> None:
+    container, neighbour = host.container(is_bridged=False), host.container()
+    rule = PolicyRule(SetId(40), ClassId(40), 0, 0, 0, is_allowed=True)
+    host.create(PolicyChange((rule, BlockClass("172.16.0.0/12", ClassId(40))), ()))
+    ip(host, f"link add {container.secondary} type veth peer name eth0 netns {container.name}")
+    container.enforce(SetId(40), NO_SET, egress=False)
+    assert has_programs(container)
+
+    with contextlib.closing(host.run(lambda: Monitor(is_covered=host.driver.is_covered))) as monitor:
+        ip(host, f"link set {container.secondary} master docker0 up")
+        ip(container, f"addr add {container.address}/16 dev eth0", "link set eth0 up")
+        eventually(lambda: container.port.host_ifname in host.run(monitor.read).interfaces)
+    assert not container.observed().is_intact
+
+    assert host.execute(Verb.CHANGE, container.port) == Done()
+    assert container.observed().is_intact
+    assert_sends(neighbour, container, container.address, arrives=True)
+    assert_sends(host, container, container.address, arrives=False)
 
 
 def test_deleted_filter_is_noticed(host: BridgedHost) -> None:
