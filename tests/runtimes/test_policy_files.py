@@ -26,6 +26,7 @@ def test_large_policy_files_are_applied_until_the_hosts_limit_is_reached(host: C
     refused = host.lab.run("A", "weave", "policy", "apply", large_file(tmp_path, "second"), timeout_s=TIMEOUT_S)
     assert f"no room for {COUNT} policies" in refused.stderr
     *notes, result = host.run("A", "script", "-qec", f"weave policy apply {first}", "/dev/null").splitlines()
-    assert {note.split()[-1] for note in notes} == {"unchanged"}
+    assert {note.split()[-1] for note in notes[:COUNT]} == {"unchanged"}
+    assert len(notes[COUNT:]) < COUNT, "the report and its warnings are bounded"
     assert result == "enforced on 1 of 1 hosts"
     host.run("A", "weave", "policy", "rm", *(f"first/p{number}" for number in range(COUNT)))

@@ -35,6 +35,8 @@ def requests(monkeypatch: pytest.MonkeyPatch) -> Requests:
         return "done\n"
 
     monkeypatch.setattr(policy, "request_or_fail", send_request)
+    monkeypatch.setattr(policy, "send_request_raw", lambda *_: "")
+    monkeypatch.setattr(policy, "send_request", lambda *_, **__: '{"Lines": [], "Warnings": [], "Unselectable": []}')
     monkeypatch.setenv("SUDO_USER", "anna")
     return recorded
 

@@ -39,6 +39,7 @@ WITH_BODY = {
     "POST /networks/{network}/services/{name}": [f"/networks/{LONG}/services/shop kind=export&port=81"],
     "POST /services/{name}/targets": ["/services/shop/targets", "/services/shop/targets target=db:80&target="],
     "POST /policies": ["/policies document={", "/policies document=[]"],
+    "POST /policies/preview": ["/policies/preview document={", "/policies/preview document=[]"],
     "POST /policies/remove": ["/policies/remove?name=shop/deny-all name=", "/policies/remove name=shop/"],
     "PUT /invitations/{id}": ["/invitations/x lifetime-ms=1", f"/invitations/{'a' * 32} lifetime-ms="],
     "POST /revocations": ["/revocations host="],

@@ -1,0 +1,151 @@
+"""Tests how the report of `weave policy apply` describes policies, and its warnings."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from core.containers.description import Endpoint
+from core.policy import registry, selection
+from core.policy.strict_reader import PolicyError
+from core.views.policy_report import report as report_module
+from core.views.policy_report.report import SCOPE, policy_report
+from tests.unit.core.policy.policy_host import policy
+from tests.unit.core.views.policy_report.shop import Shop, block, changes, protecting, section, service
+
+DB = "shop/db selects shop-db-1 on home"
+
+
+def test_the_first_policy_of_a_network_is_reported_and_nothing_changes() -> None:
+    shop = Shop()
+    shop.service(shop.vps, "worker", depends_on=("db",))
+    snapshot = shop.snapshot()
+    report = policy_report(snapshot, (protecting("db", {"from": [service("web")]}, policyTypes=["Ingress", "Egress"]),))
+    assert report.lines == [
+        DB,
+        "  incoming: it allows everything from shop-web-1 on vps",
+        "  outgoing: it allows nothing",
+        "  Docker's bridges: covered",
+        "The file cuts:",
+        "  the published port 5432/tcp of shop-db-1 on home",
+        "  shop-worker-1 to shop-db-1, on which it depends",
+        SCOPE,
+    ]
+    assert report.warnings == report.unselectable == []
+    assert snapshot.policy.tables.policies == snapshot.policy.tables.classes.workloads == {}
+
+
+@pytest.mark.parametrize(
+    ("rule", "text"),
+    [
+        ({}, "everything from anywhere"),
+        ({"ports": [{"port": 1, "endPort": 9}, {"protocol": "UDP"}]}, "1-9/tcp, all UDP ports from anywhere"),
+        ({"ports": [{"port": "http"}]}, "the port named http (Docker's ports have no names) from anywhere"),
+        ({"from": [block("10.0.0.0/8", "10.1.0.0/16")]}, "everything from 10.0.0.0/8 (except 10.1.0.0/16)"),
+        (
+            {"from": [service("web"), service("wbe")]},
+            "everything from a selector that matches no container, shop-web-1 on vps",
+        ),
+    ],
+)
+def test_each_rule_is_described(rule: object, text: str) -> None:
+    lines = section(Shop().report(protecting("db", rule)), DB)
+    assert lines[:2] == [f"incoming: it allows {text}", "outgoing: not restricted by this policy"]
+
+
+def test_a_cluster_policy_is_described_with_its_action() -> None:
+    rule = {"action": "Deny", "from": [{"pods": service("web")}]}
+    spec = {"tier": "Admin", "priority": 1, "subject": {"pods": service("db")}, "ingress": [rule]}
+    head = {"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy"}
+    report = Shop().report(json.dumps({**head, "metadata": {"name": "admin"}, "spec": spec}))
+    assert report.lines[1] == "  incoming: it denies everything from shop-web-1 on vps"
+    assert changes(report) == (["shop-web-1 to shop-db-1, on which it depends"], [])
+
+
+def test_bridges_are_covered_by_the_annotation_of_any_policy() -> None:
+    shop, plain = Shop(), policy("db", service("db"), "shop")
+    assert "stay open for shop-db-1 on home (Docker's bridge docker_gwbridge)" in section(shop.report(plain), DB)[2]
+    shop.apply(protecting("db", name="other"))
+    assert section(shop.report(plain), DB)[2:] == [
+        "Docker's bridges: covered through another policy's annotation",
+        "other policies select the same containers, and also apply: shop/other",
+    ]
+
+
+def test_an_interface_that_cannot_be_covered_is_named_and_cuts_nothing() -> None:
+    shop = Shop()
+    overlay, gateway = shop.db.description.endpoints
+    macvlan = Endpoint("lan", cidr="192.168.1.5/24", has_gateway=True)
+    shop.db.change(endpoints=(overlay, replace(gateway, has_gateway=False), macvlan))
+    report = shop.report(protecting("db", {"from": [service("web")]}))
+    assert "except for shop-db-1 on home (Docker's own network lan: that is not a bridge)" in section(report, DB)[2]
+    assert changes(report) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("name", "namespace", "hint"),
+    [
+        ("db", "default", "its selector would match in: shop"),
+        ("database", "shop", "none in the namespace shop has its labels"),
+        ("database", "blog", "the namespace blog has none on weavenet's networks"),
+    ],
+)
+def test_a_policy_that_selects_nothing_is_a_warning_but_no_problem(name: str, namespace: str, hint: str) -> None:
+    shop, document = Shop(), policy("db", service(name), namespace)
+    (warning,) = shop.report(document).warnings
+    assert warning.startswith(f"{namespace}/db selects no container")
+    assert hint in warning
+    problems = shop.snapshot().problems
+    shop.apply(document)
+    assert shop.snapshot().problems == problems
+
+
+def test_a_sidecar_is_named_unless_its_owner_is_selected() -> None:
+    shop = Shop()
+    shop.with_network_mode(shop.vps, "side", network_owner=shop.web.description.id)
+    report = shop.report(protecting("side"))
+    advice = "cannot select shop-side-1 on vps, a sidecar; select shop-web-1 on vps instead"
+    assert (report.lines[1], report.unselectable) == (f"  it {advice}", [f"shop/side {advice}"])
+    report = shop.report(policy("all", {}, "shop"))
+    assert (report.lines[1], report.unselectable) == ("  it also applies to their sidecars: shop-side-1 on vps", [])
+
+
+def test_unreachable_hosts_are_named() -> None:
+    shop = Shop()
+    shop.disconnect()
+    assert shop.report(protecting("db")).lines[-2].endswith("keep their policies until they return: home")
+
+
+@pytest.mark.parametrize(
+    ("limit", "line"),
+    [
+        ("POLICIES_SHOWN", "2 more policies are not described."),
+        ("RULES_SHOWN", "  incoming: and 1 more rules"),
+        ("LINES_SHOWN", "  and 1 more"),
+        ("EXAMINED_MAX", "  1 of 2 affected containers"),
+    ],
+)
+def test_the_report_says_what_a_limit_omits(monkeypatch: pytest.MonkeyPatch, limit: str, line: str) -> None:
+    monkeypatch.setattr(report_module, limit, 1)
+    rules = [{"ports": [{"port": port}]} for port in (1, 2)]
+    report = Shop().report(protecting("db", *rules), protecting("web"), protecting("nothing"))
+    assert line in report.lines
+    assert report.warnings[0].startswith("shop/nothing selects no container")
+
+
+def test_an_unfinished_report_does_not_claim_that_nothing_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(selection, "STEPS_MAX", 0)
+    report = Shop().report(protecting("db"))
+    assert report.lines == ["Not examined:", "  the rest of the file", SCOPE]
+    assert "limit of work after 0 of 1 policies" in report.warnings[0]
+
+
+def test_too_many_policies_are_refused_as_by_apply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(registry, "POLICIES_MAX", 1)
+    shop = Shop()
+    shop.apply(protecting("db"))
+    assert "The file changes none of the compared paths." in shop.report(protecting("db")).lines
+    with pytest.raises(PolicyError, match="too many policies"):
+        shop.report(protecting("web"))
