@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from adapters.shared.command_line import Failure
 from core.formats.parse_errors import parse_error_text
 from core.policy.parse_yaml import documents_of
+from core.policy.spelling import check_spelling
 from core.policy.strict_reader import PolicyError
 
 SIZE_MAX = 1024 * 1024
@@ -25,6 +26,14 @@ def documents(path: str) -> Iterator[Any]:
         raise Failure(str(error)) from error
     except ValueError as error:
         raise Failure(f"{path} is not a valid YAML policy file: {parse_error_text(error)}") from error
+
+
+def spelling_warnings(parsed: Iterable[Any]) -> list[str]:
+    """Check documents for typing mistakes, which an older agent would accept. Raises: Failure."""
+    try:
+        return [warning for document in parsed for warning in check_spelling(document)]
+    except PolicyError as error:
+        raise Failure(str(error)) from error
 
 
 def _text(path: str) -> str:

@@ -18,6 +18,7 @@ from typing import Any
 import yaml
 
 from core.formats.parse_errors import parse_error_text
+from core.policy.spelling import closest
 from core.policy.strict_reader import PolicyError, invalid_port_name_reason
 
 TAG = "tag:yaml.org,2002:"
@@ -53,6 +54,8 @@ def documents_of(text: str, source: str) -> Iterator[Any]:
         if not isinstance(document, dict) or document.get("kind") != "List":
             yield document
             continue
+        if "items" not in document and (mistyped := closest("items", document)):
+            raise PolicyError(f"{source} has a List with the unknown field {mistyped!r}; write 'items'")
         items = document.get("items") or []
         if not isinstance(items, list):
             raise PolicyError(f"{source} has a List whose items are not a list")

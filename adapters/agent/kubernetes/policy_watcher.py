@@ -26,8 +26,14 @@ from core.events import PoliciesListed
 from core.facts.keys import policy_key
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
-from core.policy.parse_network_policy import ACCEPTED_VERSIONS, API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
-from core.policy.registry import NAMESPACE
+from core.policy.parse_network_policy import (
+    ACCEPTED_VERSIONS,
+    API_VERSIONS,
+    CLUSTER_POLICY,
+    NAMESPACE,
+    NETWORK_POLICY,
+    policy_of,
+)
 from core.policy.strict_reader import PolicyError
 
 GROUP, VERSION = API_VERSIONS[CLUSTER_POLICY].split("/")

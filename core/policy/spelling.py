@@ -1,0 +1,162 @@
+"""Finds the typing mistakes in a user's document that would make a policy protect less than its author meant.
+
+`core.policy.parse_network_policy` reads only `spec` strictly, because other tools add their own metadata. This module
+refuses a field that resembles a known one or belongs elsewhere, and a key that resembles ours. Any other unknown field
+gets a warning. Stored policies and those from Kubernetes never pass through it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from difflib import get_close_matches
+from typing import Any
+
+from core.policy.coverage import ALL, INTERFACES
+from core.policy.forwarding import GRANT_LABEL
+from core.policy.parse_network_policy import CLUSTER_POLICY, EGRESS, INGRESS, NAMESPACE, NETWORK_POLICY, SPEC_FIELDS
+from core.policy.strict_reader import TEXT_MAX, PolicyError, shown
+
+KINDS = (NETWORK_POLICY, CLUSTER_POLICY, NAMESPACE)
+TOP, METADATA, SPEC = "at the top level", "under metadata", "under spec"
+FIELDS = {
+    TOP: ("apiVersion", "kind", "metadata", "spec"),
+    METADATA: ("name", "namespace", "labels", "annotations"),
+    SPEC: (*SPEC_FIELDS[NETWORK_POLICY], *SPEC_FIELDS[CLUSTER_POLICY]),
+    "in a selector": ("matchLabels", "matchExpressions"),
+    "in a rule": ("from", "to", "ports", "protocols", "action", "ipBlock", "namespaceSelector"),
+}
+"""The fields that have an effect, by where they belong."""
+IGNORED_FIELDS = {
+    TOP: ("status",),
+    METADATA: (
+        *("generateName", "selfLink", "uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp"),
+        *("deletionGracePeriodSeconds", "ownerReferences", "finalizers", "managedFields", "clusterName"),
+    ),
+    SPEC: ("finalizers",),
+}
+"""What `kubectl get` also prints. Source: `ObjectMeta` and `NamespaceSpec` of Kubernetes."""
+NEAR, VERY_NEAR = 0.75, 0.85
+"""Similarities as difflib measures them. The first admits two swapped letters in a word of four."""
+UNKNOWN_FIELDS_MAX, KEYS_MAX = 20, 256
+"""The unknown fields in one place, and the labels or annotations whose spelling is checked. Each comparison is slow."""
+LIKE_INTERFACES = re.compile(r"weave.*(interf|iface)|interf.*weave", re.IGNORECASE)
+RIGHT_ANNOTATION = f"write 'annotations: {{{INTERFACES}: {ALL}}}' under the policy's metadata"
+
+
+# Any: documents are untyped JSON until they are parsed.
+def check_spelling(document: Any) -> list[str]:
+    """Return the warnings for a document. Other mistakes are left to the parser. Raises: PolicyError."""
+    if not isinstance(document, dict):
+        return []
+    if "kind" not in document and (mistyped := closest("kind", document)):
+        raise PolicyError(f"unknown field {shown(mistyped)} {TOP}; write 'kind'")
+    kind = document.get("kind")
+    if kind not in KINDS:
+        return []
+    name = _mapping(document.get("metadata")).get("name")
+    title = f"{kind} {name[:TEXT_MAX]}" if isinstance(name, str) and name.isprintable() else kind
+    try:
+        return [f"{title}: {warning}" for warning in _check_document(document)]
+    except PolicyError as error:
+        raise PolicyError(f"{title}: {error}") from error
+
+
+def closest(word: str, candidates: Iterable[str], similarity: float = NEAR) -> str:
+    """Return the candidate that resembles a word most, regardless of case and punctuation; empty if none does."""
+    by_letters = {_letters(candidate): candidate for candidate in candidates}
+    matches = get_close_matches(_letters(word), by_letters, n=1, cutoff=similarity)
+    return by_letters[matches[0]] if matches else ""
+
+
+def _check_document(document: dict[str, Any]) -> Iterator[str]:
+    kind, metadata, spec = document["kind"], _mapping(document.get("metadata")), _mapping(document.get("spec"))
+    yield from _check_fields(document, TOP)
+    yield from _check_fields(metadata, METADATA)
+    unknown_in_spec = list(_check_fields({name: value for name, value in spec.items() if value is not None}, SPEC))
+    if kind == NAMESPACE:
+        # In a policy, the parser refuses them.
+        yield from unknown_in_spec
+    for part in ("annotations", "labels"):
+        entries = metadata.get(part) or {}
+        if not isinstance(entries, dict):
+            example = f"{INTERFACES}: {ALL}" if part == "annotations" or _has_our_key(entries) else "key: value"
+            raise PolicyError(f"metadata.{part}: expected lines such as '{example}', not {shown(entries)}")
+        for key, value in list(entries.items())[:KEYS_MAX]:
+            yield from _check_entry(kind, part, key, value)
+        if kind == NETWORK_POLICY and "namespace" in entries and not metadata.get("namespace"):
+            yield f"'namespace' is indented under {part}, so the policy is in the namespace default"
+    if kind == NETWORK_POLICY:
+        yield from _ignored_directions(spec)
+
+
+def _check_fields(fields: dict[str, Any], place: str) -> Iterator[str]:
+    unknown = [name for name in fields if name not in (*FIELDS[place], *IGNORED_FIELDS[place])]
+    if len(unknown) > UNKNOWN_FIELDS_MAX:
+        raise PolicyError(f"there are {len(unknown)} unknown fields {place}, such as {shown(unknown[0])}; remove them")
+    for name in unknown:
+        if correction := _correction(name, fields[name], place):
+            raise PolicyError(f"unknown field {shown(name)} {place}; {correction}")
+        yield f"the unknown field {shown(name)} {place} is ignored"
+
+
+def _correction(name: str, value: Any, place: str) -> str:
+    """Return what the author of an unknown field has probably meant; empty if that is not evident."""
+    homes = {field: home for home, fields in FIELDS.items() for field in fields}
+    if meant := closest(name, homes, VERY_NEAR) or closest(name, FIELDS[place]):
+        return f"write '{meant}'" if homes[meant] == place else f"'{meant}' belongs {homes[meant]}"
+    if meant := closest(name, IGNORED_FIELDS[place], VERY_NEAR):
+        return f"write '{meant}'"
+    return RIGHT_ANNOTATION if _is_like_ours(name, value) or _has_our_key(value) else ""
+
+
+def _check_entry(kind: str, part: str, key: str, value: Any) -> Iterator[str]:
+    """Check one label or annotation."""
+    if (part, key) == ("annotations", INTERFACES):
+        if kind == NAMESPACE:
+            # Kustomize's `commonAnnotations` puts it on every object.
+            yield f"the annotation {INTERFACES} has no effect on a namespace; each policy needs it"
+        elif value != ALL:
+            raise PolicyError(f"the annotation {INTERFACES} must be '{ALL}', not {shown(value)}")
+    elif _is_like_ours(key, value):
+        raise PolicyError(f"{shown(key)} under metadata.{part} would have no effect; {RIGHT_ANNOTATION}")
+    elif isinstance(value, dict | list) and (correction := _correction(key, value, METADATA)):
+        advice = f"'{key}' belongs {METADATA}" if key in FIELDS[METADATA] else correction
+        raise PolicyError(f"{shown(key)} is indented under metadata.{part}; {advice}")
+    elif kind == NAMESPACE and (part, key) != ("labels", GRANT_LABEL) and closest(key, [GRANT_LABEL], VERY_NEAR):
+        raise PolicyError(f"{shown(key)} under metadata.{part} would have no effect; write the label {GRANT_LABEL}")
+
+
+def _ignored_directions(spec: dict[str, Any]) -> Iterator[str]:
+    """Warn of rules that are valid in Kubernetes, but restrict nothing."""
+    types = spec.get("policyTypes")
+    if not types and "egress" in spec and not spec["egress"]:
+        yield f"an empty 'egress' restricts nothing; to deny all, add 'policyTypes: [{INGRESS}, {EGRESS}]'"
+    for direction in (INGRESS, EGRESS):
+        if types and isinstance(types, list) and direction not in types and spec.get(direction.lower()):
+            yield f"its {direction.lower()} rules are ignored, because policyTypes lacks {direction}"
+
+
+def _is_like_ours(key: str, value: Any) -> bool:
+    if LIKE_INTERFACES.search(key[:TEXT_MAX]) or closest(key, [INTERFACES], VERY_NEAR):
+        return True
+    # With our value, one half of our key is evidence enough, unless the other half is another tool's domain.
+    prefix, _, name = key.rpartition("/")
+    has_our_value = isinstance(value, str) and closest(value, [ALL, f"interfaces={ALL}"], VERY_NEAR)
+    has_our_name = "." not in prefix and closest(name, ["interfaces"])
+    return bool(has_our_value and (has_our_name or closest(prefix or name, ["weavenet"])))
+
+
+def _has_our_key(value: Any) -> bool:
+    """Return whether a list or a map holds our annotation."""
+    if isinstance(value, list):
+        return any(isinstance(item, str) and _is_like_ours(item, None) for item in value[:KEYS_MAX])
+    return any(_is_like_ours(*entry) for entry in list(_mapping(value).items())[:KEYS_MAX])
+
+
+def _letters(word: str) -> str:
+    return "".join(filter(str.isalnum, word[:TEXT_MAX])).lower()
+
+
+def _mapping(value: Any) -> dict[str, Any]:
+    return value if isinstance(value, dict) else {}

@@ -1,0 +1,82 @@
+"""Tests where `weave policy` prints its report, warnings and notes, and that a dry run never applies a file."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from adapters.command import policy
+from adapters.shared.agent_client import OUTCOME_UNKNOWN, AgentError, NotRunning, Refused, RouteNotFound
+from adapters.shared.command_line import Failure
+from tests.unit.adapters.command.policy_requests import Requests
+
+REPORT = json.dumps({"Lines": ["report"], "Warnings": ["empty"], "Unselectable": ["sidecar"]})
+TIMEOUT = NotRunning(f"timed out\n{OUTCOME_UNKNOWN}")
+TIMEOUT.__cause__ = TimeoutError()
+
+
+@pytest.fixture
+def preview(requests: Requests, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Stands for the request of the report on `db.yaml`."""
+    monkeypatch.chdir(tmp_path)
+    Path("db.yaml").write_text("kind: NetworkPolicy")
+    request = Mock(return_value=REPORT)
+    monkeypatch.setattr(policy, "send_request", request)
+    monkeypatch.setattr(policy, "_warn_about_bypasses", lambda: None)
+    return request
+
+
+def test_a_dry_run_prints_the_report_and_uses_only_its_own_route(preview: Mock, requests: Requests, capsys) -> None:
+    assert "nothing has changed" in policy.policy(["apply", "db.yaml", "--dry-run"])
+    assert (preview.call_args.args[2], requests) == ("/policies/preview", [])
+    assert capsys.readouterr() == ("report\n", "WARNING: empty\n")
+
+
+def test_a_pipe_gets_only_the_warnings(preview: Mock, capsys) -> None:
+    assert policy.policy(["apply", "db.yaml"]) == ""
+    assert capsys.readouterr() == ("", "done\nWARNING: empty\nWARNING: sidecar\n")
+    assert preview.call_args.kwargs == {"timeout_s": 5}
+
+
+@pytest.mark.parametrize(
+    ("error", "reason"),
+    [
+        (RouteNotFound(404, "404: Not Found"), "run 'weave upgrade'"),
+        (Refused(500, "internal error"), "internal error"),
+        (NotRunning(f"it has exited\n{OUTCOME_UNKNOWN}"), "it has exited"),
+        (TIMEOUT, "within 5 seconds"),
+    ],
+)
+def test_without_a_report_a_dry_run_fails_and_apply_continues(
+    preview: Mock, requests: Requests, capsys, error: AgentError, reason: str
+) -> None:
+    preview.side_effect = error
+    with pytest.raises(Failure, match=f"{reason}$"):
+        policy.policy(["apply", "--dry-run", "db.yaml"])
+    assert requests == []
+    assert policy.policy(["apply", "db.yaml"]) == ""
+    assert [path for _, path, _ in requests] == ["/policies?verbose=true"]
+    assert capsys.readouterr().err.endswith(f"{reason}\n")
+
+
+def test_spelling_is_checked_without_the_agent(preview: Mock, requests: Requests, capsys) -> None:
+    Path("db.yaml").write_text("kind: NetworkPolicy\nmetadata: {namespce: shop}")
+    with pytest.raises(Failure, match="write 'namespace'"):
+        policy.policy(["apply", "db.yaml"])
+    assert requests == []
+    Path("db.yaml").write_text("kind: NetworkPolicy\nmetadata: {project: shop}")
+    policy.policy(["apply", "db.yaml"])
+    assert "WARNING: NetworkPolicy: the unknown field 'project'" in capsys.readouterr().err
+
+
+def test_notes_stay_out_of_the_piped_table(requests: Requests, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    responses = ["note\n", "note\n", RouteNotFound(404, "an older agent"), Refused(503, "busy")]
+    monkeypatch.setattr(policy, "send_request_raw", Mock(side_effect=responses))
+    assert (policy.policy(["ls"]), capsys.readouterr().err) == ("done\n", "note\n")
+    monkeypatch.setattr(policy, "_is_terminal", lambda: True)
+    assert policy.policy(["ls"]) == "done\nnote\n"
+    assert policy.policy(["ls"]) == "done\n"
+    assert policy.policy(["ls"]).endswith("on other hosts: busy\n")

@@ -1,0 +1,129 @@
+"""Tests that a mistyped policy file is refused with the right spelling, and that other tools' output is accepted."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from core.policy.parse_network_policy import fail_closed_policy_of
+from core.policy.parse_yaml import documents_of
+from core.policy.registry import validated
+from core.policy.spelling import KEYS_MAX, UNKNOWN_FIELDS_MAX, check_spelling
+from core.policy.strict_reader import PolicyError
+
+KEY, ANNOTATION = "weavenet/interfaces", "weavenet/interfaces: all"
+TYPES = "  policyTypes: [Ingress, Egress]"
+FILE = f"""apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: db
+  namespace: shop
+  annotations:
+    {ANNOTATION}
+spec:
+  podSelector: {{}}
+{TYPES}
+"""
+NAMESPACE = "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: shop\n"
+WRONG_KEYS = (
+    *("weave/interfaces", "Weavenet/Interfaces", "weavenet.interfaces", "weave.works/interfaces", "weavenet/ifaces"),
+    *("interfaces", "weavenet/networks", "weavenet", "wave/interface"),
+)
+
+
+def stored(text: str) -> dict[str, str]:
+    return validated(tuple(map(json.dumps, documents_of(text, "file"))))
+
+
+def warnings(text: str) -> list[str]:
+    assert stored(text)
+    return [warning for document in documents_of(text, "file") for warning in check_spelling(document)]
+
+
+@pytest.mark.parametrize(
+    "word", ["apiVersion", "kind", "metadata", "name", "namespace", "annotations", "spec", "policyTypes", KEY]
+)
+def test_any_slip_of_one_key_is_refused_with_the_right_spelling(word: str) -> None:
+    for index, letter in enumerate(word):
+        head, tail = word[:index], word[index + 1 :]
+        slips = [head + typed + tail for typed in ("", "x", letter * 2, letter.swapcase())]
+        for slip in (*slips, head + tail[:1] + letter + tail[1:]):
+            if slip != word:
+                with pytest.raises(PolicyError, match=f"write .*{word}"):
+                    stored(FILE.replace(f"{word}:", f"{slip}:"))
+
+
+@pytest.mark.parametrize(
+    ("right", "wrong", "advice"),
+    [
+        *((KEY, key, ANNOTATION) for key in WRONG_KEYS),
+        (ANNOTATION, f"- {KEY}=all", ANNOTATION),
+        (ANNOTATION, f"- {ANNOTATION}", ANNOTATION),
+        (ANNOTATION, f"{KEY}:all", ANNOTATION),
+        (ANNOTATION, "weavenet: {interfaces: all}", ANNOTATION),
+        (ANNOTATION, f"{KEY}:", "must be 'all', not nothing"),
+        (f"  {ANNOTATION}", ANNOTATION, ANNOTATION),
+        (f"    {ANNOTATION}", ANNOTATION, ANNOTATION),
+        ("annotations", "labels", ANNOTATION),
+        ("annotations", "options", ANNOTATION),
+        ("  annotations", "  labels:\n   annotations", "'annotations' belongs under metadata"),
+        ("  annotations", "annotations", "'annotations' belongs under metadata"),
+        (TYPES, "  namespace: shop", "'namespace' belongs under metadata"),
+        (TYPES, TYPES.strip(), "'policyTypes' belongs under spec"),
+        (TYPES, "policyType: [Egress]", "'policyTypes' belongs under spec"),
+        (TYPES, "ports: [{port: 80}]", "'ports' belongs in a rule"),
+        (FILE, "kind: List\nitem: []", "write 'items'"),
+        (FILE, f"{NAMESPACE}labels: {{team: a}}", "'labels' belongs under metadata"),
+        (FILE, f"{NAMESPACE}  labels: {{weave/allow-forwarding: true}}", "the label weavenet/allow-forwarding"),
+    ],
+)
+def test_a_misplaced_field_or_a_similar_key_is_refused(right: str, wrong: str, advice: str) -> None:
+    with pytest.raises(PolicyError, match=re.escape(advice)):
+        stored(FILE.replace(right, wrong))
+
+
+@pytest.mark.parametrize(
+    ("right", "odd", "warning"),
+    [
+        ("namespace: shop", "description: ours", "the unknown field 'description' under metadata is ignored"),
+        (TYPES, "x-owner: anna", "the unknown field 'x-owner' at the top level is ignored"),
+        ("namespace: shop", "labels: {namespace: shop}", "is in the namespace default"),
+        (TYPES, "  egress: []", "an empty 'egress' restricts nothing"),
+        (TYPES, "  policyTypes: [Ingress]\n  egress: [{}]", "policyTypes lacks Egress"),
+        (FILE, f"{NAMESPACE}  annotations: {{{ANNOTATION}}}", "no effect on a namespace"),
+    ],
+)
+def test_what_has_no_effect_is_accepted_with_a_warning(right: str, odd: str, warning: str) -> None:
+    (text,) = warnings(FILE.replace(right, odd))
+    assert warning in text
+
+
+def test_the_metadata_of_other_tools_is_accepted_silently() -> None:
+    metadata = f"""{ANNOTATION}
+    kubectl.kubernetes.io/last-applied-configuration: '{{"annotations": {{"{KEY}": "all"}}}}'
+    meta.helm.sh/release-namespace: shop
+    weave.example.com/maintenance: all
+    example.com/interfaces: all
+  labels: {{weave-internal: "true", name: weave-net, tier: db, interface: eth0, namespace: shop}}
+  managedFields: [{{fieldsV1: {{"f:{KEY}": {{}}}}}}]
+  clusterName: ""
+  creationTimestamp: null
+status: {{}}"""
+    text = FILE.replace(ANNOTATION, metadata)
+    assert (warnings(text), stored(text)) == ([], stored(FILE))
+    namespace = "  annotations: []\n  labels: {weavenet/allow-forwarding: true}\nspec: {finalizers: [kubernetes]}"
+    assert warnings(NAMESPACE + namespace) == []
+
+
+def test_a_policy_that_exists_already_is_not_checked() -> None:
+    (document,) = documents_of(FILE.replace(KEY, "weavenet/interface"), "file")
+    assert fail_closed_policy_of(document).problem == ""
+
+
+def test_the_comparisons_are_limited() -> None:
+    with pytest.raises(PolicyError, match="21 unknown fields at the top level"):
+        stored(FILE + "".join(f"x{number}: y\n" for number in range(UNKNOWN_FIELDS_MAX + 1)))
+    others = "".join(f"x{number}: y\n    " for number in range(KEYS_MAX))
+    assert warnings(FILE.replace(KEY, f"{others}weavenet/interface")) == []
