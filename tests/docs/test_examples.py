@@ -75,6 +75,8 @@ def test_documentation_examples_run_and_print_the_documented_output(page: Path, 
                 machines.need_docker(host)
             stack.callback(machines.refresh, host)
             shells[host] = stack.enter_context(Shell(machines.command(host)))
+            if any("weave compose-up" in text for location, text in _commands(blocks) if location == host):
+                shells[host].need_compose()
             if any("setup-podman" in text for location, text in _commands(blocks) if location == host):
                 _set_up_podman_5(machines, host, shells[host], stack)
         for example in blocks:
