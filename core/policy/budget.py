@@ -8,7 +8,7 @@ class BudgetSpent(Exception):
 
 
 class Budget:
-    """A number of steps. One step, such as comparing a label with a selector, takes about a microsecond."""
+    """A number of steps. One step, such as comparing a label with a selector, takes a few microseconds at most."""
 
     def __init__(self, steps: int) -> None:
         self._steps_left = steps

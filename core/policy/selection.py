@@ -23,7 +23,7 @@ from core.policy.equivalence_classes import WorkloadId, only_value
 from core.policy.model import NAMESPACE_LABEL, Policy, Selector, Workloads
 from core.types import PeerName, cidr_of
 
-STEPS_MAX = 1_000_000
+STEPS_MAX = 600_000
 """The budget of one `Selection`."""
 UNSELECTABLE_SHOWN = 20
 """The services that are named for one policy."""

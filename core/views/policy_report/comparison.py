@@ -28,7 +28,7 @@ from core.services.status import ServiceStatus
 from core.types import PORT_MAX, Address, Cidr, PeerName, address_of, cidr_of, is_v4, subnet_of
 from core.views.snapshot import Snapshot
 
-STEPS_MAX = 250_000
+STEPS_MAX = 150_000
 """The budget for each kind of path, so that one kind cannot hide the others."""
 VERDICT_STEPS = 20
 """The cost of a verdict, apart from that of its policies and rules."""
@@ -247,6 +247,8 @@ class Comparison:
             obstacle = cannot_cover(self._snapshot.facts, PeerName(key[0]), self._selection.records[key], check.bridge)
             if obstacle or not tables.covers(workload, is_into=check.is_into):
                 return True
+        if other := tables.holder(check.other):
+            self._budget.spend(tables.classes.candidate_count(self._selection.workloads[other]))
         return allows(tables, workload, check.other, port, is_into=check.is_into)
 
     def _rules(self, key: WorkloadId, *, is_into: bool) -> list[Rule]:

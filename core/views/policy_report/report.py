@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from core.defaults import COMPOSE_SERVICE
+from core.facts.definitions import title_of
 from core.ordered_set import OrderedSet
 from core.policy.budget import BudgetSpent
 from core.policy.bypass import networks_text, open_networks
@@ -17,7 +18,7 @@ from core.policy.compiler import Tables
 from core.policy.containers import all_workloads
 from core.policy.coverage import ALL, INTERFACES
 from core.policy.equivalence_classes import Workload, WorkloadId
-from core.policy.model import MATCH_ALL, PROTOCOLS, Action, Block, Policy, Ports, Rule, Workloads
+from core.policy.model import MATCH_ALL, PROTOCOLS, Action, Block, Peer, Policy, Ports, Rule, Workloads
 from core.policy.registry import Known, PolicyId, proposed
 from core.policy.selection import Selection
 from core.types import PeerName
@@ -54,16 +55,20 @@ def policy_report(snapshot: Snapshot, documents: tuple[str, ...]) -> PolicyRepor
 
 class _Reporter:
     def __init__(self, snapshot: Snapshot, file: Mapping[PolicyId, Known]) -> None:
-        self._snapshot, self._file = snapshot, file
+        self._snapshot, self._report = snapshot, PolicyReport()
+        from_kubernetes = {key for key, cluster in snapshot.policy.known if cluster}
+        self._file = {key: known for key, known in file.items() if known.key not in from_kubernetes}
+        if overruled := listed(title_of(key) for key, _ in file if key in from_kubernetes):
+            self._report.warnings.append(f"the report omits what Kubernetes also defines, and overrules: {overruled}")
         workloads = snapshot.policy.tables.classes.workloads
         if not (workloads and snapshot.policy.known):
             # The agent's tables follow the containers only once it enforces a policy.
             workloads = {**workloads, **all_workloads(snapshot.facts)}
         self._before = _tables(snapshot, workloads, snapshot.policy.known)
-        self._after = _tables(snapshot, workloads, {**snapshot.policy.known, **file})
+        self._after = _tables(snapshot, workloads, {**snapshot.policy.known, **self._file})
         self._selection = Selection(snapshot.context, self._after)
-        self._report = PolicyReport()
         self._affected: OrderedSet[WorkloadId] = OrderedSet()
+        self._peer_texts: dict[tuple[Peer, ...] | None, str] = {}
 
     def report(self) -> PolicyReport:
         report = self._report
@@ -154,7 +159,9 @@ class _Reporter:
             return
         for rule in rules[:RULES_SHOWN]:
             ports = listed(map(_ports_text, rule.ports)) or "everything"
-            yield f"it {VERBS[rule.action]} {ports} {'from' if is_into else 'to'} {self._peers(rule)}"
+            if rule.peers not in self._peer_texts:
+                self._peer_texts[rule.peers] = self._peers(rule)
+            yield f"it {VERBS[rule.action]} {ports} {'from' if is_into else 'to'} {self._peer_texts[rule.peers]}"
         if len(rules) > RULES_SHOWN:
             yield f"and {len(rules) - RULES_SHOWN} more rules"
 
@@ -168,6 +175,7 @@ class _Reporter:
                 names.append(f"{peer.cidr} (except {excepts})" if excepts else str(peer.cidr))
             else:
                 containers = [self._selection.name(key) for key in self._selection.matching(peer)]
+                self._selection.budget.spend(2 * len(containers))
                 names += containers or ["a selector that matches no container"]
         return listed(names)
 

@@ -112,6 +112,16 @@ def test_a_sidecar_is_named_unless_its_owner_is_selected() -> None:
     assert (report.lines[1], report.unselectable) == ("  it also applies to their sidecars: shop-side-1 on vps", [])
 
 
+def test_a_policy_that_kubernetes_overrules_has_no_effect() -> None:
+    shop = Shop()
+    shop.apply(protecting("db"))
+    snapshot = shop.snapshot()
+    known = {(key, "cluster"): item for (key, _), item in snapshot.policy.known.items()}
+    report = policy_report(replace(snapshot, policy=replace(snapshot.policy, known=known)), (protecting("db", {}),))
+    assert changes(report) == ([], [])
+    assert report.warnings == ["the report omits what Kubernetes also defines, and overrules: the policy shop/db"]
+
+
 def test_unreachable_hosts_are_named() -> None:
     shop = Shop()
     shop.disconnect()
