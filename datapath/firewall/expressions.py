@@ -34,6 +34,11 @@ def match_device(key: str, name: str, op: str = "==") -> Json:
     return match({"meta": {"key": key}}, name, op)
 
 
+def match_other_input(name: str) -> tuple[Json, ...]:
+    """Return the matches for packets that arrived on any device but one. The host's own have no input device."""
+    return match({"meta": {"key": "iif"}}, 0, "!="), match_device("iifname", name, "!=")
+
+
 def ip_field(field: str, version: int) -> Json:
     """Return a field of the IPv4 or IPv6 header."""
     return {"payload": {"protocol": "ip" if version == 4 else "ip6", "field": field}}

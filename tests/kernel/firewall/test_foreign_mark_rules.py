@@ -1,0 +1,47 @@
+"""Tests that other programs' rules on packet marks work as they would without weavenet."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from core.kernel.nat_objects import Listener
+from tests.kernel.firewall.commands import run
+from tests.kernel.services_world import GATEWAY, World
+from tests.support.marks import NEEDS_PRIVILEGES
+
+pytestmark = NEEDS_PRIVILEGES
+REMOTE, PORT, EXPORTED = "10.32.0.2", 8000, 80
+RULES = """
+table ip theirs; delete table ip theirs
+table ip theirs {{
+    set seen {{ type mark; flags dynamic; }}
+    chain early {{ type filter hook prerouting priority -150; iifname to8 meta mark set {mark}; }}
+    chain late {{ type filter hook {hook}; {packets} add @seen {{ meta mark }}; }}
+}}
+"""
+
+
+@pytest.fixture(scope="module")
+def world() -> Iterator[World]:
+    world = World()
+    try:
+        world.serve(world.containers[REMOTE], REMOTE, PORT, "udp")
+        world.set_listeners(Listener("udp", "", EXPORTED, ((REMOTE, PORT),)))
+        yield world
+    finally:
+        world.remove()
+
+
+def marks_seen(world: World, mark: int, *, hook: str, packets: str) -> set[int]:
+    """Give the request of an export's client a mark, and return the marks that a later chain sees on some packets."""
+    assert world.a.sh("nft", RULES.format(mark=mark, hook=hook, packets=packets)).stderr == ""
+    assert world.query(world.out, world.ingress_ip, EXPORTED, "udp") == (REMOTE, GATEWAY)
+    return {int(text, 16) for text in re.findall(r"0x\w+", run(world.a, "nft list set ip theirs seen"))}
+
+
+@pytest.mark.parametrize("hook", ["forward priority 0", "postrouting priority -150", "postrouting priority 1000000"])
+def test_chain_that_saves_or_compares_a_mark_sees_no_bit_of_ours(world: World, hook: str) -> None:
+    assert marks_seen(world, 2, hook=hook, packets="oifname weave") == {2}
