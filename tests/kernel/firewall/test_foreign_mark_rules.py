@@ -45,3 +45,11 @@ def marks_seen(world: World, mark: int, *, hook: str, packets: str) -> set[int]:
 @pytest.mark.parametrize("hook", ["forward priority 0", "postrouting priority -150", "postrouting priority 1000000"])
 def test_chain_that_saves_or_compares_a_mark_sees_no_bit_of_ours(world: World, hook: str) -> None:
     assert marks_seen(world, 2, hook=hook, packets="oifname weave") == {2}
+
+
+@pytest.mark.parametrize("masquerade_request", [0x4000, 0x40000], ids=["kube-proxy", "tailscale"])
+def test_tunnel_loses_a_request_for_masquerading_and_keeps_other_bits(world: World, masquerade_request: int) -> None:
+    """With 0x80000, Tailscale keeps its own packets out of its tunnel."""
+    others, reserved = 0x80002, 0x1F000000
+    seen = marks_seen(world, masquerade_request | others, hook="output priority 0", packets="udp dport 6784")
+    assert {mark & ~reserved for mark in seen} - {0} == {others}
