@@ -8,6 +8,7 @@
 // These frames pass without a verdict of the rules:
 //
 //   all, if the map has no entry or the primary interface has no policies
+//   connections in a direction that no annotated policy restricts (`covers_ingress`, `covers_egress`)
 //   ARP, neighbour discovery, and queries to the host's DNS servers
 //
 // `secondary_interfaces.py` writes the map and attaches the programs.
