@@ -523,6 +523,7 @@ class KernelDriver:
     def _ensure_nat(self, item: NatRules) -> None:
         self.has_nat_rules = True
         nat.ensure(item, self._docker_bridge)
+        self.udp_flows.reset_sources(item.nested)
 
     def _remove_nat(self, _item: NatRules) -> bool:
         self.has_nat_rules = False

@@ -13,6 +13,7 @@ import socket
 import struct
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 from pyroute2.netlink import NETLINK_NETFILTER
 
@@ -31,6 +32,8 @@ CTA_IP_V4_SRC, CTA_IP_V6_SRC = 1, 3
 """The type of the destination address is one higher."""
 CTA_PROTO_NUM, CTA_PROTO_SRC_PORT, CTA_PROTO_DST_PORT = 1, 2, 3
 CTA_FILTER_ORIG_FLAGS, FILTER_PROTO_NUM, FILTER_DST_PORT = 1, 1 << 3, 1 << 5
+IPS_SEEN_REPLY = 1 << 1
+"""A bit of CTA_STATUS."""
 UDP = attribute(CTA_PROTO_NUM, bytes((socket.IPPROTO_UDP,)))
 CACHED_ADDRESSES_MAX = 4_096
 """For how many destination addresses one pass remembers whether they are local."""
@@ -39,6 +42,18 @@ COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 COUNT_MAX = COUNT.with_name("nf_conntrack_max")
 NO_VXLAN = bytes(8)
 """A VXLAN header without the VNI flag, which every VXLAN device drops."""
+
+
+class UdpFlow(NamedTuple):
+    """How NAT translates a UDP flow."""
+
+    destination: AddressPort
+    """The original destination."""
+    backend: AddressPort
+    """The end that replies."""
+    masqueraded_as: str
+    """The source address that the backend sees; empty if that is the client's own."""
+    is_answered: bool
 
 
 def entries(family: int, selectors: bytes = b"") -> Iterator[bytes]:
@@ -57,11 +72,10 @@ def parse_tuple(value: bytes) -> tuple[int, End, End]:
     return transport[CTA_PROTO_NUM][0], source, destination
 
 
-def delete_stale_udp(ports: Collection[int], is_stale: Callable[[AddressPort, AddressPort], bool]) -> None:
+def delete_stale_udp(ports: Collection[int], is_stale: Callable[[UdpFlow], bool]) -> None:
     """Delete stale entries of UDP flows to local ports.
 
-    `is_stale` receives the original destination and the backend that replies. The time is linear in the number of
-    flows to the port, or in that of all UDP flows if there are several ports.
+    The time is linear in the number of flows to the port, or in that of all UDP flows if there are several ports.
 
     Raises: OSError.
     """
@@ -69,18 +83,22 @@ def delete_stale_udp(ports: Collection[int], is_stale: Callable[[AddressPort, Ad
         client.delete_all(NETLINK_NETFILTER, CT_DELETE, _deletions(family, ports, is_stale))
 
 
-def _deletions(
-    family: int, ports: Collection[int], is_stale: Callable[[AddressPort, AddressPort], bool]
-) -> Iterator[bytes]:
+def _deletions(family: int, ports: Collection[int], is_stale: Callable[[UdpFlow], bool]) -> Iterator[bytes]:
     """Yield a request that deletes each stale entry. Raises: OSError."""
     is_local = functools.lru_cache(CACHED_ADDRESSES_MAX)(interfaces.is_local)
     for entry in entries(family, _udp_filter(ports)):
-        protocol, _, (address, port) = parse_tuple(client.value_of(entry, CTA_TUPLE_ORIG))
+        protocol, (source, _), (address, port) = parse_tuple(client.value_of(entry, CTA_TUPLE_ORIG))
         if protocol != socket.IPPROTO_UDP or int.from_bytes(port, "big") not in ports:
             continue
         values = attributes(entry)
-        destination, backend = _text(family, (address, port)), _text(family, parse_tuple(values[CTA_TUPLE_REPLY])[1])
-        if is_stale(destination, backend) and is_local(destination[0]):
+        _, backend, (translated_source, _) = parse_tuple(values[CTA_TUPLE_REPLY])
+        flow = UdpFlow(
+            destination=_text(family, (address, port)),
+            backend=_text(family, backend),
+            masqueraded_as="" if translated_source == source else socket.inet_ntop(family, translated_source),
+            is_answered=bool(int.from_bytes(values[CTA_STATUS], "big") & IPS_SEEN_REPLY),
+        )
+        if is_stale(flow) and is_local(flow.destination[0]):
             # The ID protects a newer entry of the same flow.
             identity = b"".join(attribute(kind, values[kind]) for kind in (CTA_ID, CTA_ZONE) if kind in values)
             yield NFGENMSG.pack(family) + nested(CTA_TUPLE_ORIG, values[CTA_TUPLE_ORIG]) + identity

@@ -85,8 +85,12 @@ def _script(address: str, gateway_address: str, ports: Ports) -> str:
 
 def _forget_refused_flows(gateway_address: str, ports: Sequence[int]) -> None:
     """A client that began to send before the table existed would otherwise never be translated."""
+
+    def is_untranslated(flow: conntrack.UdpFlow) -> bool:
+        return flow.destination == flow.backend and flow.destination[0] == gateway_address
+
     if ports:
-        conntrack.delete_stale_udp(frozenset(ports), lambda to, backend: to == backend and to[0] == gateway_address)
+        conntrack.delete_stale_udp(frozenset(ports), is_untranslated)
 
 
 def _remove_table() -> None:

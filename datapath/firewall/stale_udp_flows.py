@@ -14,13 +14,14 @@ from __future__ import annotations
 import errno
 import threading
 import traceback
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
+from ipaddress import IPv4Interface
 
 from core.kernel.nat_objects import Listener
 from core.ordered_set import OrderedSet
-from datapath.firewall import conntrack
-from datapath.firewall.conntrack import AddressPort
+from datapath.firewall import conntrack, nested_subnets
+from datapath.firewall.conntrack import AddressPort, UdpFlow
 
 THREAD_NAME = "stale-udp-flows"
 RETRY_MIN_S, RETRY_MAX_S = 0.1, 30.0
@@ -38,6 +39,7 @@ class StaleUdpFlows:
         """Empty at first, so a new agent checks all its ports: the previous one may have been killed too early."""
         self._pending: OrderedSet[AddressPort] = OrderedSet()
         """The listeners that have changed since the current pass began."""
+        self._nested: list[IPv4Interface] = []
         self._is_running = False
         self._alarm = ""
 
@@ -56,12 +58,25 @@ class StaleUdpFlows:
             for earlier in (before, self._backends):
                 self._pending.add_all(key for key in earlier | after if earlier.get(key) != after.get(key))
             self._backends = after
-            if self._pending and not self._is_running:
-                try:
-                    threading.Thread(target=self._run, name=THREAD_NAME, daemon=False).start()
-                except RuntimeError as error:
-                    raise OSError(errno.EAGAIN, f"cannot delete stale conntrack entries: {error}") from error
-                self._is_running = True
+            self._start()
+
+    def reset_sources(self, nested: Sequence[str]) -> None:
+        """Start to delete the flows that are stale now that `NatRules.nested` has been written. Raises: as `reset`."""
+        addresses = nested_subnets.narrowest_first(nested)
+        with self._lock:
+            if addresses != self._nested:
+                self._nested = addresses
+                self._pending.add_all(self._backends)
+            self._start()
+
+    def _start(self) -> None:
+        """Start the thread if there is work. The caller holds the lock."""
+        if self._pending and not self._is_running:
+            try:
+                threading.Thread(target=self._run, name=THREAD_NAME, daemon=False).start()
+            except RuntimeError as error:
+                raise OSError(errno.EAGAIN, f"cannot delete stale conntrack entries: {error}") from error
+            self._is_running = True
 
     def _run(self) -> None:
         retry_s, failed = RETRY_MIN_S, OrderedSet[AddressPort]()
@@ -91,11 +106,13 @@ class StaleUdpFlows:
             self._is_running = bool(changed)
         return changed
 
-    def _is_stale(self, changed: OrderedSet[AddressPort], destination: AddressPort, backend: AddressPort) -> bool:
+    def _is_stale(self, changed: OrderedSet[AddressPort], flow: UdpFlow) -> bool:
         """Judge a flow by the latest listeners, because they may change again during a pass."""
-        backends, wildcard = self._backends, ("", destination[1])
-        is_affected = destination in changed or wildcard in changed
-        return is_affected and backend not in backends.get(destination, backends.get(wildcard, ()))
+        backends, wildcard = self._backends, ("", flow.destination[1])
+        if flow.destination not in changed and wildcard not in changed:
+            return False
+        current = backends.get(flow.destination, backends.get(wildcard, ()))
+        return flow.backend not in current or nested_subnets.has_stale_source(flow, self._nested)
 
 
 def _backends(listeners: Iterable[Listener]) -> Backends:

@@ -27,6 +27,21 @@ def test_expose_adds_a_bridge_address_and_nat_rules_and_is_idempotent() -> None:
     assert host.held() == ["10.32.0.1/24"]
 
 
+@pytest.mark.parametrize(
+    ("addresses", "nested"),
+    [
+        ("10.9.0.1/16 10.9.2.1/24 10.9.2.129/25", ("10.9.2.1/24", "10.9.2.129/25")),
+        ("10.9.2.1/24 10.9.2.2/24 10.9.2.3/16", ("10.9.2.1/24",)),
+        ("10.9.0.1/16 10.9.0.2/16 10.8.2.1/24", ()),
+        ("fd00::1/48 fd00::2/64", ()),
+    ],
+)
+def test_rules_name_one_address_in_each_ipv4_subnet_inside_another(addresses: str, nested: tuple[str, ...]) -> None:
+    host = Host()
+    host.expose(*addresses.split())
+    assert host.nat_rules().nested == nested
+
+
 def test_expose_does_not_complete_before_the_kernel_operations() -> None:
     host = Host()
     effects = host.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))

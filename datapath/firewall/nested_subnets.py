@@ -1,0 +1,55 @@
+"""Chooses the source address of masqueraded connections into an IPv4 subnet that lies inside another one.
+
+`masquerade` takes the bridge's first address whose subnet contains the destination. If that is the outer subnet, subnet
+isolation drops the packet. So the rules of `datapath.firewall.masquerading` go to a chain that names the address.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Interface, ip_address, ip_network
+
+from core.kernel.nat_objects import NatRules
+from datapath.firewall.conntrack import UdpFlow
+from datapath.firewall.expressions import IS_TRANSLATED, Json, match_address, match_device, match_other_input
+
+CHAIN = "nested"
+COMMENT = "nested "
+"""The prefix of the rule comments that end with an address of `NatRules.nested`."""
+
+
+def narrowest_first(nested: Sequence[str]) -> list[IPv4Interface]:
+    """Return the addresses of `NatRules.nested` in the order in which they apply."""
+    return sorted(map(IPv4Interface, nested), key=lambda own: -own.network.prefixlen)
+
+
+def rules(desired: NatRules) -> Iterator[tuple[str, tuple[Json, ...]]]:
+    """Yield the comment and expressions of each rule in `CHAIN`.
+
+    Only DNAT connections and those from other devices get the inner address. A container of an outer subnet that merely
+    routes through this host keeps its own, so that subnet isolation applies to it.
+    """
+    subnets = [ip_network(cidr) for cidr in (*desired.networks, *desired.closed)]
+    from_bridge = match_device("iifname", desired.bridge)
+    for own in narrowest_first(desired.nested):
+        to_inner = match_address("daddr", str(own.network))
+        snat = {"snat": {"addr": str(own.ip), "family": "ip"}}
+        yield f"{COMMENT}{own}", (to_inner, IS_TRANSLATED, snat)
+        yield f"routed as {own}", (to_inner, *match_other_input(desired.bridge), snat)
+        for outer in subnets:
+            if own.ip in outer and outer.prefixlen < own.network.prefixlen:
+                from_outer = match_address("saddr", str(outer))
+                yield f"isolate {own} from {outer}", (to_inner, from_bridge, from_outer, {"accept": None})
+    yield "other subnets", ({"masquerade": None},)
+
+
+def has_stale_source(flow: UdpFlow, addresses: Sequence[IPv4Interface]) -> bool:
+    """Return whether a flow is masqueraded as an address that cannot work. `addresses` are from `narrowest_first`.
+
+    The flow may have begun before this host had its address in the inner subnet. Or the host had another one there,
+    whose flows the kernel would delete after `masquerade`, but keeps after `snat`.
+    """
+    own = next((own for own in addresses if ip_address(flow.backend[0]) in own.network), None)
+    if own is None or flow.masqueraded_as in ("", str(own.ip)):
+        return False
+    return not flow.is_answered or ip_address(flow.masqueraded_as) in own.network
