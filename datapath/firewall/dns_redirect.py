@@ -62,7 +62,7 @@ class RedirectTable:
             return
         table = f"table {FAMILY} {TABLE}"
         if chains:
-            nftables.define_table(TABLE, f"add {table}\ndelete {table}\n{table} {{\n{chains}\n}}\n")
+            nftables.define_table(FAMILY, TABLE, f"add {table}\ndelete {table}\n{table} {{\n{chains}\n}}\n")
         elif not nftables.remove_table(FAMILY, TABLE):
             return
         self._cache.replaced(chains, TABLE)

@@ -47,7 +47,7 @@ def set_rules(netns: str, address: str, gateway_address: str, ports: Ports) -> N
         index = next((item.index for item in interfaces.addresses() if item.cidr.partition("/")[0] == address), 0)
         _set_route(index)
         if index and gateway_address and ports:
-            nftables.define_table(TABLE, _script(address, gateway_address, ports))
+            nftables.define_table(nftables.FAMILY, TABLE, _script(address, gateway_address, ports))
             _forget_refused_flows(gateway_address, ports.get("udp", ()))
         else:
             _remove_table()

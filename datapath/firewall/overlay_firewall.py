@@ -77,7 +77,7 @@ def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
     """Create or repair the rules and add `trusted` in one transaction, keeping other set elements. Raises: OSError."""
     try:
         rules = [*_rules(port, with_esp=can_match_esp(port)), *_mark_rules(port, is_supported=can_match_source())]
-        nftables.define_table(TABLE, [*rules, *(_element("add", TRUSTED, address) for address in trusted)])
+        nftables.define_table(FAMILY, TABLE, [*rules, *(_element("add", TRUSTED, address) for address in trusted)])
     except OSError as error:
         if error.errno not in nftables.LACKING:
             raise
@@ -130,7 +130,7 @@ def allow(name: str, address: str) -> None:
         overlay_firewall_by_ipsec.allow(address)
         return
     try:
-        nftables.change_table(TABLE, [_element("add", name, address)])
+        nftables.change_table(FAMILY, TABLE, [_element("add", name, address)])
     except FileNotFoundError as error:
         raise BlockingIOError(errno.EAGAIN, "the overlay firewall is not installed yet") from error
 
@@ -140,7 +140,7 @@ def disallow(name: str, address: str) -> bool:
     if name == TRUSTED and _uses_xfrm_fallback():
         return overlay_firewall_by_ipsec.disallow(address)
     try:
-        nftables.change_table(TABLE, [_element("delete", name, address)])
+        nftables.change_table(FAMILY, TABLE, [_element("delete", name, address)])
     except FileNotFoundError:
         return False
     return True

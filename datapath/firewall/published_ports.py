@@ -91,7 +91,7 @@ class PortsTable:
 
     def _define(self, wanted: tuple[Listener, ...]) -> None:
         try:
-            nftables.define_table(TABLE, _script(wanted, self._bridge))
+            nftables.define_table(FAMILY, TABLE, _script(wanted, self._bridge))
         except OSError as error:
             self._alarm = f"cannot write the nftables table {TABLE}, so ports are not published: {error.strerror}"
             raise

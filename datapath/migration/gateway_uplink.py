@@ -39,7 +39,7 @@ def ensure(netns: str, bridge: str) -> None:
         return
     if link is not None:
         delete(link.index)
-    nftables.define_table(TABLE, SCRIPT)
+    nftables.define_table("inet", TABLE, SCRIPT)
     iptables_accept.ensure((4,), *RULES)
     with opened(netns) as fd:
         changes.add_veth(OUTER, INNER, fd, mtu=underlay_mtu((), ignore_device=bridge))

@@ -33,7 +33,7 @@ def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(b
     assert nftables.list_table("inet", "weave-guard") is None
     assert not nftables.remove_table("inet", "weave-guard")
     with pytest.raises(OSError, match="without JSON support: install an nftables package that has it") as caught:
-        nftables.transact([])
+        nftables.define_table("inet", "weave-guard", [])
     assert caught.value.errno == errno.ENOPKG
     assert nftables.run("-f", "-", script="") == "", "scripts in the nft syntax still work"
 
