@@ -69,7 +69,9 @@ def ensure(wanted: AgentPortFirewall, bridges: ContainerBridges, rules: Nftables
     if table is not None and to_filter == filtered and _only_adds_peers(wanted, table):
         # Replacing the table would count as a deletion, after which the agent dumps all objects of the host.
         sets = _peer_sets(sorted(set(wanted.peers) - set(table.peers)))
-        nftables.change_table(FAMILY, TABLE, [_add("element", name=name, elem=peers) for name, _, peers in sets if peers])
+        nftables.change_table(
+            FAMILY, TABLE, [_add("element", name=name, elem=peers) for name, _, peers in sets if peers]
+        )
         rules.replaced((wanted, filtered), TABLE)
     else:
         nftables.define_table(FAMILY, TABLE, _script(wanted, to_filter))

@@ -37,6 +37,12 @@ def has_table(family: str, table: str) -> bool:
     return True
 
 
+def table_names(family: str) -> list[str]:
+    """Return the names of all tables of a family. Raises: OSError."""
+    tables = client.dump(NETLINK_NETFILTER, NFTABLES | NFT_MSG_GETTABLE, NFGENMSG.pack(FAMILIES[family])).bodies
+    return [client.text_of(table[NFGENMSG.size :], NFT_TABLE) for table in tables]
+
+
 def count_rules(family: str, table: str, comment: str) -> int:
     """Return how many rules of a table have a comment; 0 without the table. Raises: OSError."""
     request = NFGENMSG.pack(FAMILIES[family]) + client.attribute(NFT_TABLE, table.encode() + b"\0")

@@ -8,6 +8,7 @@ filtered before that, by the kernel where possible.
 from __future__ import annotations
 
 import errno
+import functools
 import ipaddress
 import socket
 import struct
@@ -43,6 +44,8 @@ FILTERED_DUMPS_MAX = 8
 NO_ROUTE = (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EINVAL, errno.EACCES, errno.EAGAIN)
 """The errors of a lookup that finds no route, or one of type unreachable, blackhole, prohibit or throw."""
 WITHOUT_STATISTICS = attribute(IFLA_EXT_MASK, struct.pack("=I", RTEXT_FILTER_SKIP_STATS))
+PARSED_RULES_MAX = 4_096
+"""Routing rules that are cached. The checks of return paths read one for each UDP export, every second."""
 TABLE_MAIN, TABLE_LOCAL = 254, 255
 RTPROT_KERNEL = 2
 """The protocol of routes that the kernel adds by itself, such as that to the subnet of an address."""
@@ -308,6 +311,7 @@ def routing_rules(family: int) -> tuple[RoutingRule, ...]:
     return tuple(filter(None, map(parse_rule, dump.bodies)))
 
 
+@functools.lru_cache(PARSED_RULES_MAX)
 def parse_rule(body: bytes) -> RoutingRule | None:
     """Return the routing rule that a message describes; None if it is not an IPv4 or IPv6 rule."""
     family, prefix_length, _, _, action = RTMSG.unpack_from(body)

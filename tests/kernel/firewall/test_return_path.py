@@ -4,22 +4,30 @@ from __future__ import annotations
 
 import json
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
 
 from core.kernel.nat_objects import Listener
 from core.services.health_checks import ReturnPath
-from datapath.firewall import return_path
+from datapath.firewall import return_path, return_path_table
+from datapath.netlink import client as netlink_client
 from datapath.netns import run_in
-from tests.kernel.datapath_world import Namespace
+from tests.kernel.datapath_world import Namespace, sh
+from tests.kernel.policy_world import gets_response
 from tests.kernel.services_world import GATEWAY, World, exchange
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.releases import VERSION_0_14_0, released_weave
 
 pytestmark = NEEDS_PRIVILEGES
 ONE, SERVER, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
+FORMER = "10.32.0.22"
+"""Another address of the server."""
 PROTOCOLS, PORT, KEEPING, MASQUERADING = ("tcp", "udp"), 8000, 80, 81
 MARK = "0x0a200009"
 """`GATEWAY` as a number."""
@@ -31,7 +39,8 @@ WG_QUICK = """
 ip route add default dev home table 51820
 ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0
 """
-CLEAN = """
+CLEAN = f"""
+ip addr delete {FORMER}/12 dev ethwe
 nft flush ruleset; ip link delete home; ip route flush proto boot; ip rule flush
 ip rule add priority 32766 table main; sysctl -qw net.ipv4.conf.all.rp_filter=1
 """
@@ -195,7 +204,7 @@ def test_masqueraded_udp_clients_take_no_room_in_the_set(export: Export) -> None
 def test_full_set_drops_new_udp_clients_and_keeps_known_ones(export: Export) -> None:
     world = export.world
     export.run(DEFAULT_ROUTE)
-    with patch.object(return_path, "CLIENTS_MAX", 1):
+    with patch.object(return_path_table, "CLIENTS_MAX", 1):
         export.ensure()
     with world.open(world.out, world.ingress_ip, KEEPING, "udp") as known:
         assert exchange(known)[1] == world.client
@@ -247,3 +256,86 @@ def test_outside_datagram_with_a_members_address_is_dropped(export: Export, sour
     world.out.sh("ip", "addr", "delete", source, "dev", "lo")
     assert export.works(), "later packets have arrived"
     assert f"packets {packets} " in export.run("nft list table ip count")
+
+
+def test_path_of_another_address_takes_no_clients(export: Export) -> None:
+    export.run(f"ip addr add {FORMER}/12 dev ethwe")
+    former = replace(export.path, cidr=f"{FORMER}/12")
+    # Of two chains with one priority, the newer runs first.
+    for paths in ((former, export.path), (export.path, former)):
+        export.run("nft flush ruleset")
+        assert export.ensure(*paths) == ["", ""]
+        assert export.works()
+
+
+def test_upgrade_corrects_the_tables_of_a_running_container_and_keeps_its_clients(
+    export: Export, tmp_path: Path
+) -> None:
+    def ensure_as_release(path: ReturnPath) -> None:
+        code = f"from datapath.firewall.return_path import *; assert not ensure({path.netns!r}, [{path!r}])[0].why"
+        subprocess.run((sys.executable, "-c", code), cwd=tmp_path, check=True)
+
+    released_weave(VERSION_0_14_0, tmp_path)
+    world = export.world
+    export.run(f"{DEFAULT_ROUTE} ip addr add {FORMER}/12 dev ethwe")
+    ensure_as_release(replace(export.path, cidr=f"{FORMER}/12"))
+    export.run(f"ip addr delete {FORMER}/12 dev ethwe; nft add table inet weave-return-of-another-program")
+    ensure_as_release(export.path)
+    with (
+        world.open(world.out, world.ingress_ip, KEEPING) as connection,
+        world.open(world.out, world.ingress_ip, KEEPING, "udp") as stream,
+    ):
+        assert (gets_response(connection), gets_response(stream)) == (True, False)
+        assert export.ensure() == [""]
+        assert f" . {stream.getsockname()[1]} . " in export.run(f"nft list set {export.table} clients")
+        assert (gets_response(connection), gets_response(stream)) == (True, True)
+    assert export.run("nft list tables").splitlines() == [
+        "table inet weave-return-of-another-program",
+        f"table {export.table}",
+    ]
+
+
+def test_replies_precede_a_vpn_that_routes_only_some_clients(export: Export) -> None:
+    export.ensure()
+    export.run(f"{DEFAULT_ROUTE} ip route add {export.world.client} dev home table 52; ip rule add pref 5270 table 52")
+    assert export.ensure() == [""]
+    assert export.works()
+
+
+@pytest.mark.parametrize("priority", [1, 6, 5_000])
+def test_paths_in_two_subnets_leave_their_rules_in_place_beside_a_harmless_one(export: Export, priority: int) -> None:
+    export.run(f"ip addr replace 10.77.0.2/24 dev ethwe; ip rule add priority {priority} fwmark 1 table 100")
+    paths = (export.path, replace(export.path, cidr="10.77.0.2/24", gateway="10.77.0.9"))
+    assert export.ensure(*paths) == ["", ""]
+    rules = export.run("ip rule")
+    assert export.ensure(*paths) == ["", ""]
+    assert export.run("ip rule") == rules
+
+
+def test_further_udp_ports_need_one_rule_each_and_no_further_requests(export: Export) -> None:
+    requests = []
+    for count in (2, 30):
+        paths = [replace(export.path, udp_port=PORT + index) for index in range(count)]
+        export.ensure(*paths)
+        with patch.object(netlink_client, "_exchange", wraps=netlink_client._exchange) as netlink:
+            assert export.ensure(*paths) == [""] * count
+        requests.append(netlink.call_count)
+        assert export.run("ip rule").count("sport") == count
+    assert requests[0] == requests[1] > 0
+
+
+def test_tcp_has_a_path_in_a_user_namespace_and_the_message_for_udp_names_the_limit() -> None:
+    setup = f"ip link add ethwe up type veth; ip link set veth0 up; ip addr add {SERVER}/12 dev ethwe; echo; cat"
+    command = ("unshare", "--map-root-user", "--net", "sh", "-ec", setup)
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+        if not container.stdout.readline():
+            pytest.skip("this machine allows no user namespaces")
+        tcp = ReturnPath(f"/proc/{container.pid}/ns/net", "web 1", f"{SERVER}/12", "02:00:00:00:00:07", GATEWAY)
+        for_tcp, for_udp = return_path.ensure(tcp.netns, (tcp, replace(tcp, udp_port=PORT)))
+        assert for_tcp.why == ""
+        if not for_udp.why:
+            pytest.skip("this kernel lets a user namespace rewrite packets")
+        assert "--userns=host" in for_udp.why
+        assert f"meta mark set {MARK}" in sh("nsenter", f"--net={tcp.netns}", "nft", "list", "ruleset")
+        with patch("subprocess.run", side_effect=AssertionError):
+            assert return_path.ensure(tcp.netns, (tcp,)) == [for_tcp]
