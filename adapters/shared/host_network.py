@@ -1,4 +1,4 @@
-"""Reads this host's listening sockets, interface addresses and routes from /proc and with ioctls, without netlink.
+"""Reads this host's listening sockets, interface addresses and routes with only the standard library.
 
 The functions for addresses and routes (`ipv4_of` and `overlap`) exist only for the CLI. The CLI has to start in
 milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. The agent reads addresses and routes
@@ -7,7 +7,9 @@ over netlink instead (`datapath.netlink.interfaces`).
 
 from __future__ import annotations
 
+import errno
 import fcntl
+import functools
 import ipaddress
 import os
 import socket
@@ -17,6 +19,8 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from adapters.shared import sock_diag
+from adapters.shared.sock_diag import ListeningSocket
 from core.defaults import BRIDGE
 
 SIOCGIFADDR, SIOCGIFMTU = 0x8915, 0x8921
@@ -30,16 +34,18 @@ CATCH_ALL_BITS = 8
 """Routes with a prefix up to this length, such as a VPN's 0.0.0.0/1 or 10.0.0.0/8, do not show which subnets are used.
 """
 FILES = {"tcp": ("tcp", "tcp6"), "udp": ("udp", "udp6")}
-STATES = {"tcp": "0A", "udp": "07"}
-"""The values of the state column for a listening TCP socket and an unconnected UDP socket."""
+PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}
+STATES = {"tcp": 10, "udp": 7}
+"""The states of a listening TCP socket and an unconnected UDP socket. Source: net/tcp_states.h."""
+NO_SOCK_DIAG = (errno.ENOENT, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EINVAL, errno.EACCES, errno.EPERM)
+"""The errors of a kernel that lacks a module such as `udp_diag`, and of a security policy that forbids it."""
 
 
-class ListeningSocket(NamedTuple):
-    """A listening TCP socket or an unconnected UDP socket."""
+class PortsInUse(NamedTuple):
+    """The protocols and numbers of ports on which local programs listen."""
 
-    address: ipaddress.IPv4Address | ipaddress.IPv6Address
-    port: int
-    inode: int
+    beyond_loopback: tuple[tuple[str, int], ...] = ()
+    on_loopback: tuple[tuple[str, int], ...] = ()
 
 
 def ipv4_of(name: str) -> str:
@@ -93,24 +99,40 @@ def _overlapping_routes(
             yield ipaddress.IPv4Network(f"{network}/{netmask}", strict=False)
 
 
-def listening_on(ports: Sequence[tuple[str, int]], *, on_loopback: bool = False) -> tuple[tuple[str, int], ...]:
-    """Return those of `ports` (protocol and number) on which local programs listen, in the same order.
-
-    With `on_loopback`, only sockets bound to a loopback address count; otherwise only the others do. O(listeners), for
-    UDP O(sockets).
-    """
-    protocols = dict.fromkeys(protocol for protocol, _ in ports)
-    in_use = {
-        (protocol, listener.port)
-        for protocol in protocols
-        for listener in listening_sockets(protocol, {port for _, port in ports})
-        if _is_loopback(listener.address) == on_loopback
-    }
-    return tuple(port for port in ports if port in in_use)
+def listening_on(ports: Sequence[tuple[str, int]]) -> PortsInUse:
+    """Return those of `ports` on which local programs listen, in the same order. Raises: OSError."""
+    beyond_loopback, on_loopback = set[tuple[str, int]](), set[tuple[str, int]]()
+    for protocol in dict.fromkeys(protocol for protocol, _ in ports):
+        numbers = [number for other, number in ports if other == protocol]
+        for listener in listening_sockets(protocol, numbers):
+            in_use = on_loopback if _is_loopback(listener.address) else beyond_loopback
+            in_use.add((protocol, listener.port))
+    return PortsInUse(
+        tuple(port for port in ports if port in beyond_loopback), tuple(port for port in ports if port in on_loopback)
+    )
 
 
-def listening_sockets(protocol: str, ports: Container[int] = range(1 << 16)) -> Iterator[ListeningSocket]:
+def listening_sockets(protocol: str, ports: Sequence[int]) -> Iterator[ListeningSocket]:
     """Yield the IPv4 and IPv6 sockets for `tcp` or `udp` that listen on one of `ports`. Raises: OSError."""
+    if _has_sock_diag(protocol):
+        return sock_diag.sockets_on(PROTOCOLS[protocol], STATES[protocol], ports)
+    return _sockets_in_proc(protocol, frozenset(ports))
+
+
+@functools.cache
+def _has_sock_diag(protocol: str) -> bool:
+    """This probes only once, because the kernel runs modprobe for each request that fails. Raises: OSError."""
+    try:
+        list(sock_diag.sockets_on(PROTOCOLS[protocol], STATES[protocol], (0,)))
+    except OSError as error:
+        if error.errno not in NO_SOCK_DIAG:
+            raise
+        return False
+    return True
+
+
+def _sockets_in_proc(protocol: str, ports: Container[int]) -> Iterator[ListeningSocket]:
+    """The kernel prints every socket here, which takes a tenth of a second with 10,000 UDP sockets."""
     for name in FILES[protocol]:
         try:
             lines = (SOCKETS / name).open(encoding="ascii")
@@ -121,7 +143,7 @@ def listening_sockets(protocol: str, ports: Container[int] = range(1 << 16)) -> 
             next(lines)
             for line in lines:
                 fields = line.split()
-                if fields[3] == STATES[protocol]:
+                if int(fields[3], 16) == STATES[protocol]:
                     address, _, port = fields[1].partition(":")
                     if int(port, 16) in ports:
                         yield ListeningSocket(_parse_address(address), int(port, 16), int(fields[9]))

@@ -54,7 +54,7 @@ def has_other_server(host: str, own_inodes: Collection[int]) -> bool:
     A test bind would also show this, but would make a program that starts at the same moment fail.
     """
     address = ipaddress.ip_address(host)
-    others = (sock for sock in listening_sockets("udp") if sock.port == DNS_PORT and sock.inode not in own_inodes)
+    others = (sock for sock in listening_sockets("udp", (DNS_PORT,)) if sock.inode not in own_inodes)
     # A socket bound to `::` usually accepts IPv4 as well.
     return any(
         sock.address == address or (sock.address.is_unspecified and sock.address.version >= address.version)

@@ -22,10 +22,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
+from adapters.agent.health_checks.port_watcher import PortWatcher
 from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run_check_program
 from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
-from adapters.shared.host_network import listening_on, overlap
+from adapters.shared.host_network import PortsInUse, overlap
 from adapters.shared.jobs import keep_running, report_failure
 from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
@@ -111,11 +112,9 @@ class Checker(AgentPart):
         self._endpoints: dict[Check, _EndpointState] = {}
         self._due: list[tuple[float, Check]] = []
         self._changed: OrderedSet[Check] = OrderedSet()
-        self._ports: tuple[tuple[str, int], ...] = ()
-        self._ports_s = 0.0
-        self._ports_in_use: tuple[tuple[str, int], ...] | None = None
-        self._on_loopback: tuple[tuple[str, int], ...] = ()
-        self._last_listening_s: dict[tuple[str, int], float] = {}
+        self._port_watcher = PortWatcher(interval_s=self._pace.interval_s, free_s=self._pace.free_s)
+        self._reported_ports: PortsInUse | None = None
+        """None if nothing was reported since the last request."""
         self._subnets: tuple[str, ...] = ()
         self._routes: tuple[tuple[str, str], ...] = ()
         self._routes_s = 0.0
@@ -138,7 +137,8 @@ class Checker(AgentPart):
         self._endpoints = {check: endpoint or new[check] for check, endpoint in endpoints.items()}
         self._due = [(endpoint.due_s, check) for check, endpoint in self._endpoints.items()]
         heapq.heapify(self._due)
-        self._ports, self._ports_s, self._ports_in_use = effect.ports, now_s, None
+        self._port_watcher.watch(effect.ports)
+        self._reported_ports = None
         if effect.subnets != self._subnets:
             self._subnets, self._routes, self._routes_s = effect.subnets, (), now_s
         if self._steps is not None:
@@ -149,11 +149,12 @@ class Checker(AgentPart):
         """Stop all checks."""
         if self._steps is not None:
             self._steps.cancel()
+        self._port_watcher.close()
         self._tcp_checks.close()
 
     async def _run_steps(self) -> None:
         self._run_step()
-        while self._endpoints or self._ports or self._subnets:
+        while self._endpoints or self._port_watcher.ports or self._subnets:
             await asyncio.sleep(STEP_S)
             self._run_step()
 
@@ -173,7 +174,7 @@ class Checker(AgentPart):
                     report_failure("a health check", error, self._pace.interval_s)
         if self._subnets and self._routes_s <= now_s:
             self._read_routes()
-        self._report_changes(now_s)
+        self._report_changes()
 
     def _read_routes(self) -> None:
         """Compare the subnets with the host's routes. That runs on a thread, because a router may have a million."""
@@ -247,14 +248,12 @@ class Checker(AgentPart):
         if why and state.contradictions:
             self._schedule(endpoint, self._asyncio.time() + self._pace.again_s)
 
-    def _report_changes(self, now_s: float) -> None:
+    def _report_changes(self) -> None:
         """Report results and ports that have changed since the last report."""
-        have_ports_changed = False
-        if self._ports_s <= now_s:
-            ports = self._find_ports_in_use(now_s), listening_on(self._ports, on_loopback=True)
-            self._ports_s = now_s + self._pace.interval_s
-            have_ports_changed = ports != (self._ports_in_use, self._on_loopback)
-            self._ports_in_use, self._on_loopback = ports
+        ports = self._port_watcher.in_use
+        if ports is None:
+            # A report would declare the new ports free.
+            return
         results = []
         for endpoint in filter(None, map(self._endpoints.get, self._changed)):
             result = endpoint.result()
@@ -262,18 +261,9 @@ class Checker(AgentPart):
                 endpoint.reported = result
                 results.append(result)
         self._changed.clear()
-        if results or have_ports_changed or self._have_routes_changed:
-            self._have_routes_changed = False
-            assert self._ports_in_use is not None, "the ports in use must be read first"
-            self._report(EndpointsChecked(tuple(results), self._ports_in_use, self._on_loopback, self._routes))
-
-    def _find_ports_in_use(self, now_s: float) -> tuple[tuple[str, int], ...]:
-        """Return the ports on which programs of this host listen, or have listened within the last `free_s`."""
-        last_s = {port: self._last_listening_s[port] for port in self._ports if port in self._last_listening_s}
-        self._last_listening_s = {**last_s, **dict.fromkeys(listening_on(self._ports), now_s)}
-        return tuple(
-            port for port in self._ports if now_s - self._last_listening_s.get(port, -math.inf) <= self._pace.free_s
-        )
+        if results or ports != self._reported_ports or self._have_routes_changed:
+            self._reported_ports, self._have_routes_changed = ports, False
+            self._report(EndpointsChecked(tuple(results), ports.beyond_loopback, ports.on_loopback, self._routes))
 
     def _in_thread(self, work: Callable[[], T], done: Callable[[T], None], failed: T) -> bool:
         """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.

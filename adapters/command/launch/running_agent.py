@@ -45,7 +45,7 @@ def is_weave_net_running(port: int) -> bool:
         socket.if_nametoindex(WEAVE_NET_DEVICE)
     except OSError:
         return False
-    return bool(listening_on([("tcp", port)]))
+    return bool(listening_on([("tcp", port)]).beyond_loopback)
 
 
 def current_config(runtime: Path, data: Path, pid: int | None) -> SavedConfig:

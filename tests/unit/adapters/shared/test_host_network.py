@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import socket
+from collections.abc import Iterator
 from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 
-from adapters.shared import host_network
-from adapters.shared.host_network import ListeningSocket, ipv4_of, listening_on, listening_sockets, mtu_of
-from tests.support.waiting import eventually
+from adapters.shared import host_network, sock_diag
+from adapters.shared.host_network import ipv4_of, listening_on, listening_sockets, mtu_of
+from adapters.shared.sock_diag import ListeningSocket
+from tests.support.waiting import eventually_equal
 
 
 def test_loopback_interface_is_read_and_a_missing_one_is_empty() -> None:
@@ -19,17 +22,46 @@ def test_loopback_interface_is_read_and_a_missing_one_is_empty() -> None:
     assert (ipv4_of("nowhere0"), mtu_of("nowhere0")) == ("", 0)
 
 
+@pytest.fixture(params=["sock_diag", "proc"])
+def source(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[None]:
+    """Leaves only one source of sockets."""
+    host_network._has_sock_diag.cache_clear()
+    if request.param == "proc":
+        # No kernel has a module for this experimental protocol, so it responds as it does without `udp_diag`.
+        monkeypatch.setattr(host_network, "PROTOCOLS", {"tcp": 253, "udp": 253})
+    else:
+        try:
+            list(sock_diag.sockets_on(socket.IPPROTO_UDP, host_network.STATES["udp"], (1,)))
+        except FileNotFoundError:
+            pytest.skip("this kernel has no udp_diag")
+        monkeypatch.setattr(host_network, "SOCKETS", tmp_path)
+    yield
+    host_network._has_sock_diag.cache_clear()
+
+
+@pytest.mark.usefixtures("source")
 @pytest.mark.parametrize(("protocol", "kind"), [("tcp", socket.SOCK_STREAM), ("udp", socket.SOCK_DGRAM)])
-def test_real_listener_is_found_with_its_inode(protocol: str, kind: int) -> None:
-    with socket.socket(type=kind) as server:
-        server.bind(("127.0.0.1", 0))
-        if protocol == "tcp":
-            server.listen()
-        expected = ListeningSocket(ip_address("127.0.0.1"), server.getsockname()[1], os.fstat(server.fileno()).st_ino)
+@pytest.mark.parametrize(("family", "address"), [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::ffff:127.0.0.1")])
+def test_only_listeners_on_the_given_ports_are_found(protocol: str, kind: int, family: int, address: str) -> None:
+    with contextlib.ExitStack() as stack:
+        first, last, unwanted, client = sockets = [stack.enter_context(socket.socket(family, kind)) for _ in range(4)]
+        for sock in sockets:
+            sock.bind((address, 0))
+            if protocol == "tcp" and sock is not client:
+                sock.listen()
+        client.connect(unwanted.getsockname())
+        own = {
+            sock: ListeningSocket(ip_address(address), sock.getsockname()[1], os.fstat(sock.fileno()).st_ino)
+            for sock in sockets
+        }
+        more_than_one_filter_holds = range(1, 6_000)
+        ports = [own[first].port, own[client].port, *more_than_one_filter_holds, own[last].port]
         # The kernel may skip an entry while other programs open and close sockets.
-        eventually(lambda: expected in listening_sockets(protocol, [expected.port]), "the listener")
+        eventually_equal(lambda: set(listening_sockets(protocol, ports)) & set(own.values()), {own[first], own[last]})
 
 
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize("source", ["proc"], indirect=True)
 def test_loopback_listeners_are_separate_and_connections_do_not_count(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -39,5 +71,5 @@ def test_loopback_listeners_are_separate_and_connections_do_not_count(
     (tmp_path / "tcp").write_text("".join(("heading\n", *lines)))
     monkeypatch.setattr(host_network, "SOCKETS", tmp_path)
     ports = [("tcp", 22), ("tcp", 25), ("tcp", 80), ("tcp", 443), ("udp", 80)]
-    assert listening_on(ports) == (("tcp", 22), ("tcp", 80))
-    assert listening_on(ports, on_loopback=True) == (("tcp", 25),)
+    assert listening_on(ports).beyond_loopback == (("tcp", 22), ("tcp", 80))
+    assert listening_on(ports).on_loopback == (("tcp", 25),)

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from adapters.agent.dns.host_addresses import has_other_server, host_addresses
-from adapters.shared.host_network import ListeningSocket
 from adapters.shared.options.dns import ServerOptions
+from adapters.shared.sock_diag import ListeningSocket
 
 
 @pytest.mark.parametrize(
@@ -46,5 +46,8 @@ def test_other_server_is_a_foreign_socket_that_would_receive_our_queries(
     monkeypatch: pytest.MonkeyPatch, host: str, bound: str, port: int, inode: int, expected: bool
 ) -> None:
     sockets = [ListeningSocket(ip_address(bound), port, inode)]
-    monkeypatch.setattr("adapters.agent.dns.host_addresses.listening_sockets", lambda _: sockets)
+    monkeypatch.setattr(
+        "adapters.agent.dns.host_addresses.listening_sockets",
+        lambda _, ports: [sock for sock in sockets if sock.port in ports],
+    )
     assert has_other_server(host, own_inodes=(7,)) == expected

@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import threading
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from adapters.agent.health_checks.checker import Checker, HealthState, Pace
 from adapters.agent.health_checks.resolver import Resolved
+from adapters.shared.host_network import PortsInUse
 from core.effects import CheckEndpoints
 from core.events import EndpointsChecked
 from core.services.health_checks import Check, CheckResult
@@ -189,6 +192,29 @@ def test_closed_port_is_reported_as_free_only_after_a_grace_period() -> None:
             assert harness.events == [EndpointsChecked((), in_use) for in_use in ((port,), (port,), ())]
 
     asyncio.run(scenario())
+
+
+def test_sockets_are_read_off_the_event_loop_and_a_new_port_is_not_reported_before_that() -> None:
+    may_return, readers = threading.Event(), []
+
+    def slowly(ports: tuple[tuple[str, int], ...]) -> PortsInUse:
+        readers.append(threading.current_thread())
+        assert may_return.wait(TIMEOUT_S)
+        return PortsInUse(ports)
+
+    async def scenario() -> None:
+        check, ports = Check(LOOPBACK, 80, "none"), (("tcp", 22),)
+        async with running_checker() as harness:
+            harness.checker.check(CheckEndpoints((check,), ports))
+            await harness.until(lambda: readers)
+            assert harness.events == []
+            may_return.set()
+            await harness.until(lambda: harness.events and len(readers) > 2)
+            assert harness.events == [EndpointsChecked((CheckResult(check, (LOOPBACK,), ""),), ports)]
+
+    with patch("adapters.agent.health_checks.port_watcher.listening_on", slowly):
+        asyncio.run(scenario())
+    assert threading.current_thread() not in readers
 
 
 def test_removed_check_is_no_longer_run() -> None:
