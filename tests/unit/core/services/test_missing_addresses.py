@@ -1,0 +1,37 @@
+"""Tests the note about serving hosts without an address in an endpoint's subnet."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.attach.exposure import HOST_NETNS
+from core.events import AttachRequested
+from core.kernel.plan import EXPOSED
+from core.services.missing_addresses import NOTES_MAX
+from tests.unit.core.services.service_host import Host, export
+
+
+def exporting_host(*endpoints: str) -> Host:
+    host = Host()
+    for index, cidr in enumerate(endpoints):
+        address = host.attach(f"web{index}", cidr, name="web")
+        host.healthy[f"{address}:80"] = (address,)
+    host.run_command(export("site", "80", "web"))
+    return host
+
+
+@pytest.mark.parametrize(
+    ("own", "is_noted"),
+    [("10.2.1.254/16", False), ("10.2.1.254/24", False), ("10.3.0.1/8", True), ("10.9.0.1/16", True)],
+)
+def test_host_is_named_unless_one_of_its_addresses_lies_in_the_subnet(own: str, is_noted: bool) -> None:
+    host = exporting_host("10.2.1.5/16", "10.2.1.6/16")
+    host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (own,), False))
+    [service] = host.services()
+    assert [note.partition(",")[0] for note in service.caveats] == ["me has no address in 10.2.0.0/16"] * is_noted
+    assert (service.problem, len(host.listeners()[0].targets)) == ("", 2)
+
+
+def test_number_of_notes_is_limited() -> None:
+    host = exporting_host(*(f"10.2.{index}.5/24" for index in range(NOTES_MAX + 1)))
+    assert len(host.services()[0].caveats) == NOTES_MAX
