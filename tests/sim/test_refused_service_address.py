@@ -52,3 +52,22 @@ def test_a_full_subnet_does_not_keep_the_host_out_of_the_default_one() -> None:
 def test_a_request_that_waits_for_an_address_does_not_hold_up_the_operator() -> None:
     assert exposed_beside_a_full_subnet(Expose(B, "10.9.0.1/24")) == ["10.32.0.128/24", "10.9.0.1/24"]
     assert exposed_beside_a_full_subnet(Expose(B, "10.9.0.1/24"), Hide(B)) == ["10.32.0.128/24"]
+
+
+def test_a_full_subnet_is_noted_and_does_not_keep_the_host_out_of_others() -> None:
+    scenario = build_scenario(
+        2,
+        40,
+        (2_000, Attach(A, "one", "net:10.32.0.0/30")),
+        (2_000, Attach(A, "two", "net:10.32.0.0/30")),
+        (2_000, Attach(A, "three", "net:10.32.0.16/28")),
+        (2_000, Attach(A, "four", "net:10.32.0.32/29")),
+        (4_000, Export(A, 1, is_everywhere=True)),
+    )
+    run = Run(scenario)
+    run.until(30_000)
+    for host in run.world.hosts:
+        assert sorted(item.cidr.partition("/")[2] for item in host.kernel.exposed()) == ["24", "28", "29"]
+        [service] = host.replica.services.describe()
+        [note] = service.caveats
+        assert "no address in 10.32.0.0/30" in note
