@@ -194,6 +194,6 @@ def _hand_over(launch: _Launch, saved: State) -> None:
 @contextlib.contextmanager
 def temporary_rules() -> Iterator[None]:
     """Lift the blocks of `firewall` at the end. A child process does that, so even if this one is killed."""
-    command = ("sh", "-c", f"read line; nft delete table {firewall.TABLE}")
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True):
+    command = (*firewall.ROUTER_BLOCK, "remove")
+    with subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True):
         yield

@@ -13,6 +13,7 @@ import ipaddress
 import re
 import shlex
 import shutil
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -25,28 +26,21 @@ CHAINS = (
     *("WEAVE-NPC-EGRESS-ACCEPT", "WEAVE-NPC-EGRESS-CUSTOM", "WEAVE-NPC-EGRESS-DEFAULT"),
 )
 LEGACY_TABLES = Path("/proc/self/net/ip_tables_names")
-TABLE = "inet weave-import"
-BLOCK = "table %s { chain input { type filter hook input priority -30; tcp dport %d drop; tcp sport %d drop; }; }"
+ROUTER_BLOCK = (sys.executable, "-P", "-m", "datapath.migration.router_block")
 DRAIN_S = 0.2
 """For the router to handle the requests that had arrived before its connections were blocked."""
 
 
 def block(port: int) -> None:
     """Drop the router's control traffic, so that it can grant no address range. Frames go on. Raises: Failure."""
-    run("nft", "-f", "-", stdin=BLOCK % (TABLE, port, port))
+    run(*ROUTER_BLOCK, "drop", f"tcp dport {port:d}", f"tcp sport {port:d}")
 
 
 def block_dns(address: str) -> None:
-    """Drop the queries to the router's DNS server at `IP:PORT`, until `unblock`. Raises: Failure."""
+    """Drop the queries to the router's DNS server at `IP:PORT`. Raises: Failure."""
     host, _, port = address.rpartition(":")
     to_host = f"ip daddr {ipaddress.IPv4Address(host)}" if host not in ("", "0.0.0.0") else ""
-    rule = f"{to_host} meta l4proto {{ tcp, udp }} th dport {int(port)} drop"
-    run("nft", "-f", "-", stdin=f"table {TABLE} {{ chain input {{ type filter hook input priority -30; {rule}; }}; }}")
-
-
-def unblock() -> None:
-    """Undo `block`, if it is in effect. Raises: Failure."""
-    run("nft", "-f", "-", stdin=f"table {TABLE}\ndelete table {TABLE}\n")
+    run(*ROUTER_BLOCK, "drop", f"{to_host} meta l4proto {{ tcp, udp }} th dport {int(port)}")
 
 
 def remove_rules(*, bridge: str, docker_bridge: str, port: int) -> None:

@@ -42,3 +42,5 @@ class Kernel:
     uplink: Uplink
     adopt_connections: Callable[[str, Collection[str]], None]
     """See `datapath.migration.adopted_connections`."""
+    unblock_router: Callable[[], None]
+    """See `datapath.migration.router_block`."""

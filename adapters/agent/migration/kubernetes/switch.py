@@ -149,7 +149,7 @@ def _stop_router(settings: Settings, kernel: Kernel, saved: NodeState) -> None:
     _log(f"stopping Weave Net, and adopting {len(saved.pods)} pods")
     if router is not None:
         router.stop()
-    firewall.unblock()
+    kernel.unblock_router()
     if kernel.pods.has_router_port():
         kernel.pods.remove_router_devices(config.port)
 
@@ -198,7 +198,7 @@ class _Node:
                 _log(f"this node remains on Weave Net: {failure}", LogLevel.WARNING)
 
     def _undo(self) -> None:
-        firewall.unblock()
+        self._kernel.unblock_router()
         old_add_on.restore_plugin(self._plugins)
         self._kernel.uplink.remove()
 

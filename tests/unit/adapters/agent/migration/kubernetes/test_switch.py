@@ -44,7 +44,7 @@ def restart(
     monkeypatch.setattr(switch, "load_api_access", lambda *_: ApiAccess("http://127.0.0.1:1"))
     monkeypatch.setattr(switch, "firewall", pods)
     monkeypatch.setattr(old_add_on, "find_router", lambda: pods)
-    kernel: Any = SimpleNamespace(pods=pods)
+    kernel: Any = SimpleNamespace(pods=pods, unblock_router=pods.unblock)
     return (*await_switch(host_settings(directory, "--node=old"), kernel, print), pods.steps)
 
 

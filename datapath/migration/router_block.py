@@ -1,0 +1,43 @@
+"""Drops traffic to Weave Net's router during a migration, with the nftables table `weave-import`.
+
+The command line may not import `datapath`, so `adapters.shared.weave_net.firewall` runs this module as a program:
+
+    drop MATCH...    adds a rule for each match
+    remove           removes the table once standard input is closed
+"""
+
+from __future__ import annotations
+
+import sys
+
+from datapath.firewall import nftables
+
+FAMILY, TABLE = "inet", "weave-import"
+
+
+def drop(*matches: str) -> None:
+    """Drop incoming packets that have one of these matches, which are in nft's syntax. Raises: OSError."""
+    rules = "".join(f"{match} drop; " for match in matches)
+    chain = f"chain input {{ type filter hook input priority -30; {rules}}}"
+    nftables.define_table(FAMILY, TABLE, f"table {FAMILY} {TABLE} {{ {chain}; }}")
+
+
+def remove() -> None:
+    """Remove the table, if it exists. Raises: OSError."""
+    nftables.remove_table(FAMILY, TABLE)
+
+
+def main(action: str, *matches: str) -> None:
+    """Run one of the actions above."""
+    try:
+        if action == "drop":
+            drop(*matches)
+        else:
+            sys.stdin.read()
+            remove()
+    except OSError as error:
+        sys.exit(f"cannot change the nftables table {TABLE}: {error.strerror}")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
