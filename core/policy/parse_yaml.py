@@ -36,6 +36,8 @@ PORT_NAMES = (("ports", "port"), ("protocols", "destinationNamedPort"))
 INTEGER = re.compile(r"[-+]?(0|[1-9][0-9_]*|0x[0-9a-fA-F]+)")
 NUMBER_LIKE = re.compile(r"[-+]?([0-9.][0-9._:]*([eE][-+]?[0-9]+)?|0o[0-7]+)")
 """Values that are strings to PyYAML, but numbers to other parsers or to their author."""
+NO_BREAK_SPACE = "\u00a0"
+"""Text that is copied from a web page often has it."""
 UNCHANGED_KEY = re.compile(r"0|[1-9][0-9]*|true|false")
 """Keys that are not strings in YAML, but are spelled the same in JSON."""
 
@@ -49,6 +51,9 @@ def documents_of(text: str, source: str) -> Iterator[Any]:
         raise PolicyError(f"{source}, {error}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         why = " ".join(parse_error_text(error).replace('"<unicode string>", ', "").split())
+        if NO_BREAK_SPACE in text:
+            line = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
+            why += f"; line {line} has a no-break space, which YAML does not read as a space"
         raise PolicyError(f"{source} is not a valid YAML policy file: {why}") from error
     for document in parsed:
         if not isinstance(document, dict) or document.get("kind") != "List":

@@ -132,7 +132,10 @@ class Selection:
                 "put it on the project's default network instead, and run 'weave compose-up'"
             )
         if self._facts.get(service.peer, project_key(record.project), ProjectRecord) is None:
-            return "which is only on Docker's own networks; run 'weave compose-up' in the project's directory"
+            return (
+                "which is only on Docker's own networks; run 'weave compose-up' in the project's directory, "
+                "which converts those without a fixed subnet"
+            )
         return (
             f"which is only on local bridges ({', '.join(record.bridges)}); "
             "add a project network without a fixed subnet to the service, and run 'weave compose-up'"

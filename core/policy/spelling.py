@@ -51,6 +51,8 @@ def check_spelling(document: Any) -> list[str]:
         return []
     if "kind" not in document and (mistyped := closest("kind", document)):
         raise PolicyError(f"unknown field {shown(mistyped)} {TOP}; write 'kind'")
+    if "kind" not in document and "services" in document:
+        raise PolicyError(f"this looks like a Compose file; pass a file with a {NETWORK_POLICY}")
     kind = document.get("kind")
     if kind not in KINDS:
         return []

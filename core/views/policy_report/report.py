@@ -119,8 +119,8 @@ class _Reporter:
         if not policy.namespace:
             return f"; its podSelector would match in these namespaces: {namespaces}" if namespaces else ""
         if any(selection.matching(Workloads(policy.subject.namespaces))):
-            cause = f"none in the namespace {policy.namespace} has its labels"
-            advice = f"a Compose service has the label {COMPOSE_SERVICE}"
+            cause = f"none that it can select in the namespace {policy.namespace} has its labels"
+            advice = f"select a Compose service on weavenet's networks by its label {COMPOSE_SERVICE}"
         else:
             cause = f"the namespace {policy.namespace} has none on weavenet's networks"
             advice = "for Compose, metadata.namespace must name a project that 'weave compose-up' has started"

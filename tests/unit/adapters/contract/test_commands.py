@@ -107,6 +107,15 @@ def weave(command_line: str) -> int | str | None:
         return error.code
 
 
+def test_a_dry_run_of_a_policy_changes_nothing(host: ContractHost, capsys: pytest.CaptureFixture[str]) -> None:
+    before = host.state()
+    assert weave("policy apply --dry-run policy.json") == 0
+    assert capsys.readouterr().out.startswith("default/new selects web")
+    assert host.state() == before
+    assert weave("policy ls") == 0
+    assert capsys.readouterr().err == "note: shop/deny-all selects no container on any host\n"
+
+
 def test_every_command_is_listed() -> None:
     commands = set()
     for verb, command in COMMANDS.items():

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from core.containers.description import STOPPED
+from core.containers.description import STOPPED, Declaration
+from core.events import ProjectsDeclared
 from core.policy import selection
 from core.policy.selection import selection_notes
 from tests.unit.core.policy.policy_host import policy
@@ -31,6 +32,14 @@ def test_each_running_service_off_the_network_is_named_with_its_own_advice() -> 
     assert fixed.startswith("cannot select shop-fixed-1 on home, which is only on Docker's own networks; run")
     assert host.startswith("cannot select shop-host-1 on home, which has no network of its own")
     assert "compose-up" not in host
+
+
+def test_a_service_that_the_conversion_has_left_on_a_bridge_needs_another_network() -> None:
+    shop = Shop()
+    shop.service(shop.home, "fixed", "bridge:fixed")
+    shop.home.happens(ProjectsDeclared((Declaration("shop", "home", ("home",), ("fixed home",)),)))
+    (warning,) = shop.report(policy("p", {}, "shop")).unselectable
+    assert "only on local bridges (fixed); add a project network without a fixed subnet" in warning
 
 
 def test_only_the_project_and_the_service_rule_a_container_out() -> None:

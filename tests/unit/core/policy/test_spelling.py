@@ -74,6 +74,8 @@ def test_any_slip_of_one_key_is_refused_with_the_right_spelling(word: str) -> No
         (TYPES, TYPES.strip(), "'policyTypes' belongs under spec"),
         (TYPES, "policyType: [Egress]", "'policyTypes' belongs under spec"),
         (TYPES, "ports: [{port: 80}]", "'ports' belongs in a rule"),
+        ("kind: ", "kind:\u00a0", "line 2 has a no-break space"),
+        (FILE, "name: shop\nservices: {}", "looks like a Compose file"),
         (FILE, "kind: List\nitem: []", "write 'items'"),
         (FILE, f"{NAMESPACE}labels: {{team: a}}", "'labels' belongs under metadata"),
         (FILE, f"{NAMESPACE}  labels: {{weave/allow-forwarding: true}}", "the label weavenet/allow-forwarding"),

@@ -88,7 +88,7 @@ def test_an_interface_that_cannot_be_covered_is_named_and_cuts_nothing() -> None
     ("name", "namespace", "hint"),
     [
         ("db", "default", "its selector would match in: shop"),
-        ("database", "shop", "none in the namespace shop has its labels"),
+        ("database", "shop", "none that it can select in the namespace shop has its labels"),
         ("database", "blog", "the namespace blog has none on weavenet's networks"),
     ],
 )
