@@ -13,7 +13,8 @@ from tests.unit.core.views.policy_report.shop import changes
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
 SERVICES = {"one": (A, "app=a"), "two": (A, "app=b"), "three": (B, "app=a"), "four": (C, "app=b")}
-FILES = 20
+FILES = [(number, spec) for number in (0, 1, 0) for spec in range(len(SPECS))]
+"""Each sample replaces the previous one: first on its own, and then beside another policy."""
 
 
 def project() -> SimulatedNetwork:
@@ -41,8 +42,7 @@ def working_connections(network: SimulatedNetwork) -> set[str]:
 def test_every_host_reports_exactly_the_dependencies_whose_packets_change() -> None:
     network, entropy = project(), random.Random(1)
     cut_count = opened_count = 0
-    for _ in range(FILES):
-        number, spec = entropy.randrange(2), entropy.randrange(len(SPECS))
+    for number, spec in FILES:
         _, document = document_of(number, spec)
         snapshots = (host.replica.snapshot(host.clock.at(network.world.now_us)) for host in network.world.hosts)
         report, *others = (policy_report(snapshot, (document,)) for snapshot in snapshots)
