@@ -7,7 +7,7 @@ combinations, which hand-written tests miss.
     generate, makers, eras          from a seed to a story
     network, twin*, weavenet        the two networks
     stage, events, traffic/         what a step does, which is the same on both
-    player, bystanders, accepted    the comparison
+    player, bystanders, accepted/   the comparison
     shrink, search                  from a difference to a short story, confirmed on fresh hosts
     stories/                        the shrunk stories of past faults
 """

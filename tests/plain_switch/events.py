@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from tests.plain_switch import host_rules, kernel, steps
+from tests.plain_switch.accepted import adjustments
 from tests.plain_switch.layout import (
     BRIDGE,
     ENDS,
@@ -182,7 +183,7 @@ def _replace_interface(stage: Stage, name: str, variant: int) -> None:
     stage.network.attach(name, _take_mac(stage, name, variant))
     stage.network.configure(name)
     stage.reattached = [other for other in stage.reattached if other != name] + [name] * bool(variant)
-    announce(stage, name, name)
+    adjustments.announce_ahead_of_the_agent(stage, name)
 
 
 def _flush_neighbours(stage: Stage, step: steps.FlushNeighbours) -> None:

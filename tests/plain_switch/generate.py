@@ -13,6 +13,7 @@ from dataclasses import replace
 from itertools import permutations
 
 from tests.plain_switch import accepted, eras, steps
+from tests.plain_switch.accepted import limits
 from tests.plain_switch.dice import Dice, dimension_of
 from tests.plain_switch.layout import BEHIND_ROUTER, ENDS, FOUNDERS, GUESTS, JOINER, MAIN, PLACES, Link, Via
 from tests.plain_switch.makers import MAKERS, Draft, NoSuchEnd, choose_policy, possible_places
@@ -68,7 +69,7 @@ def generate(seed: int, muted: Collection[str] = ()) -> Story:
         # The twin would drop bridged packets in any case.
         drops_invalid=dice.has("drops-invalid", 0.4) and has_bridge_netfilter,
         has_bridge_netfilter=has_bridge_netfilter,
-        is_congested=dice.has("congestion", 0.15) and not accepted.sleeve_ignores_congestion(eras.era_of(seed)),
+        is_congested=dice.has("congestion", 0.15) and not limits.sleeve_ignores_congestion(eras.era_of(seed)),
         has_bystanders="bystanders" not in muted,
         setup=_setup(seed, muted),
     )
@@ -164,7 +165,7 @@ def _choose_weights(draft: Draft) -> dict[type[Step], float]:
     theme = dice.choice(THEMES)
     weights[theme] = max(weights[theme], THEME_WEIGHT)
     if draft.silent_share > 0.5:
-        # The first of these would rule out silent moves; see `accepted.macs_do_not_age`.
+        # The first of these would rule out silent moves; see `limits.macs_do_not_age`.
         weights |= dict.fromkeys((steps.AgeBridges, steps.Flap, steps.Reattach), 0)
     weights[steps.Datagram] = weights[steps.Datagram] or weights[steps.Connect] or 10
     # Under a policy, a container may not send from the floating address.

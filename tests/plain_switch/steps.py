@@ -36,6 +36,11 @@ class Datagram(Request):
     size: int = 20
     tos: int = 0
 
+    @property
+    def sockets(self) -> tuple[int, set[tuple[str, Port]]]:
+        """The IP version, and both ends with their ports. It is the same in both directions."""
+        return self.version, {(self.source, self.source_port), (self.target, self.port)}
+
 
 @dataclass(frozen=True, slots=True)
 class Ping(Request):

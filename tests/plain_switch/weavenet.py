@@ -13,6 +13,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from tests.plain_switch import policy_rules
+from tests.plain_switch.accepted import adjustments
 from tests.plain_switch.agent_host import TINY_CAPACITY, AgentHost
 from tests.plain_switch.host_rules import server_socket
 from tests.plain_switch.layout import (
@@ -52,12 +53,6 @@ table bridge firewall {{ chain forward {{ type filter hook forward priority 0
   oifname "to-{host}" udp dport 6784 drop
 }}; }}
 """
-RECEIVE_BROADCASTS_ONCE = f"""
-table ip lan {{ chain input {{ type filter hook input priority 0
-  iifname "{LAN_BRIDGE}" meta pkttype broadcast drop
-}}; }}
-"""
-"""Linux accepts a broadcast on each of a host's bridges. The twin's second bridge is not on the host."""
 CHILD_TCP_BUCKETS = "ipv4/tcp_child_ehash_entries"
 DOCKER_MTU_TIMEOUT_S = 3.0
 """How long Docker's pairs get to follow a new MTU. A story shows what breaks if they do not."""
@@ -105,7 +100,7 @@ class Weavenet(Network):
         self._wait_for_links()
         _in_parallel(self._populate, self.hosts)
         self[LAN_HOST].ip(f"link add {LAN_BRIDGE} mtu {self.mtu} up type bridge mcast_snooping 0")
-        self[LAN_HOST].nft(RECEIVE_BROADCASTS_ONCE)
+        adjustments.receive_broadcasts_once(self[LAN_HOST])
         self._machines[LAN_HOST].weave("attach-bridge", LAN_BRIDGE)
         _in_parallel(self._export, EXPORTS)
         self._wait_for_exports()
@@ -208,8 +203,7 @@ class Weavenet(Network):
         if host in EXPOSED:
             self._machines[host].weave("expose", *cidrs_of(host))
         else:
-            # As on the twin. Otherwise a guest that returns would be `invalid`, as it would on any strict bridge.
-            self[host].sysctl({"netfilter/nf_conntrack_tcp_be_liberal": 1})
+            adjustments.track_tcp_liberally(self[host])
         self.attach_containers(host)
 
     def _export(self, name: str) -> None:

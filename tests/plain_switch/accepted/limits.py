@@ -1,0 +1,293 @@
+"""The documented limits of switching and NAT, including those that Linux bridges share."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tests.plain_switch.eras import Era
+from tests.plain_switch.layout import CONTAINERS, ENDS, EXPOSED, FLOATING, HOSTS, MAIN, PLACES, Link, Place, Via
+from tests.plain_switch.observation import Observation
+from tests.plain_switch.situation import Situation
+from tests.plain_switch.steps import (
+    NEIGHBOUR_SWITCH,
+    AgeBridges,
+    BlockVxlan,
+    ChangeMac,
+    Churn,
+    Close,
+    Connect,
+    Content,
+    Datagram,
+    Flap,
+    FlushConntrack,
+    Frame,
+    MoveGuest,
+    Ping,
+    Push,
+    Reattach,
+    Request,
+    Shutdown,
+    Step,
+    Talk,
+    Traffic,
+    UseSleeve,
+)
+
+TAGGED = (Content.VLAN, Content.QINQ, Content.PRIORITY)
+
+
+# -- Steps that stories avoid ----------------------------------------------------------------------------------------
+
+
+def macs_do_not_age(situation: Situation, step: Step) -> bool:
+    """A switch finds a guest that has moved silently by flooding, once it has forgotten it. weavenet does not forget.
+
+    ARP finds the guest sooner than that in both, but stories freeze its timers.
+    """
+    story = (*situation.past, step)
+    has_silent_move = any(isinstance(other, MoveGuest) and not other.is_announced for other in story)
+    return has_silent_move and any(isinstance(other, AgeBridges | Flap | Reattach) for other in story)
+
+
+def unicast_teaches_only_two_hosts(situation: Situation, step: Step) -> bool:
+    """A core switch learns a silent move from any frame that crosses it, and then finds the guest for all hosts.
+
+    On weavenet, a unicast frame teaches only the hosts of its sender and its receiver.
+    """
+    for guest, at in situation.silent_moves.items():
+        move, *later = situation.past[at:]
+        sent = [past for past in later if isinstance(past, Datagram | Ping | Frame) and past.source == guest]
+        if not move.keeps_neighbours and not any(isinstance(past, Frame) for past in sent):
+            continue
+        # Between two guests, a frame may pass only the bridge.
+        receivers = [past.target for past in sent if _is_direct(past) and past.target in (*CONTAINERS, *EXPOSED)]
+        taught = [situation.host_of(end) for name in receivers if MAIN in ENDS[name].subnets for end in (guest, name)]
+        if _may_need_other_hosts(situation, step, guest, taught):
+            return True
+    return False
+
+
+def _may_need_other_hosts(situation: Situation, step: Step, guest: str, hosts: list[str]) -> bool:
+    """Return whether a step may send to a guest from another host than these, without first teaching that host."""
+    if isinstance(step, Talk | Shutdown | Close):
+        request = situation.connections[step.connection]
+        ends = (request.source, request.target)[:: -1 if step.is_from_server else 1]
+    elif isinstance(step, Request | Frame | Churn):
+        request, ends = step, (step.source, step.target)
+    else:
+        return isinstance(step, Push)
+    sender, receiver = map(situation.end_at, ends)
+    if guest not in (sender, receiver):
+        return False
+    if not _is_direct(request) or any(name in ENDS and not situation.is_on_segment(name) for name in ends):
+        return True
+    return receiver == guest and (not sender or situation.host_of(sender) not in hosts)
+
+
+def _is_direct(step: Step) -> bool:
+    return isinstance(step, Frame) or (isinstance(step, Request) and step.via == Via.DIRECT)
+
+
+def macvlans_register_without_a_frame(situation: Situation, step: Step) -> bool:
+    """A bridge gives its own macvlans a copy of every frame. weavenet learns of a move only from a frame."""
+    return isinstance(step, MoveGuest) and not step.is_announced and PLACES[step.place].link == Link.MACVLAN
+
+
+def plain_ports_have_no_hairpin_mode(situation: Situation, step: Step) -> bool:
+    """With `br_netfilter`, the bridge forwards a translated frame itself, and not to the port on which it came."""
+    places, calls = _translated_calls(situation, step)
+    return any(_share_a_plain_port(places, client, server) for client, server in calls)
+
+
+def _share_a_plain_port(places: dict[str, Place], client: str, server: str) -> bool:
+    place = places.get(client)
+    if place is None or place != places.get(server):
+        return False
+    return place.link == Link.LAN or (place.link == Link.PORT and client == server)
+
+
+def plain_ports_need_bridge_netfilter(situation: Situation, step: Step) -> bool:
+    """Without it, a bridge takes the replies of a translated connection from a plain port straight to the client.
+
+    That is so on a plain switch too, but the twin cannot show it.
+    """
+    if situation.story.has_bridge_netfilter:
+        return False
+    places, calls = _translated_calls(situation, step)
+    return any(
+        ENDS[client].host == ENDS[client].gateway == places[server].host and places[server].link != Link.NESTED
+        for client, server in calls
+        if server in places
+    )
+
+
+def _translated_calls(situation: Situation, step: Step) -> tuple[dict[str, Place], list[tuple[str, str]]]:
+    """Return the guests' places after a step, and both ends of each translated request that it makes or moves."""
+    places, requests = situation.places, [step]
+    if isinstance(step, MoveGuest):
+        places, requests = {**places, step.guest: PLACES[step.place]}, situation.past
+    translated = (it for it in requests if isinstance(it, Request) and it.via != Via.DIRECT)
+    return places, [(it.source, situation.end_at(it.target)) for it in translated]
+
+
+def firewall_rejects_on_the_second_bridge(situation: Situation, step: Step) -> bool:
+    """With `br_netfilter`, the host's firewall already sees a packet on the second bridge, where it is not reassembled.
+
+    It sends no ICMP error for a fragment. Nor does a rejected packet teach our bridge its sender's address.
+    """
+    if not isinstance(step, Request) or step.via != Via.EMPTY_SERVICE:
+        return False
+    client = situation.place_of(step.source)
+    return client is not None and client.link == Link.LAN and client.host == ENDS[step.source].gateway
+
+
+def host_calls_its_own_floating_address(situation: Situation, step: Step) -> bool:
+    """The call stays in the host's stack, where any of its addresses may become the source."""
+    is_translated = isinstance(step, Request) and step.via != Via.DIRECT
+    return is_translated and step.target == FLOATING and step.source == situation.holder and step.source in HOSTS
+
+
+def peers_mix_services_and_addresses(situation: Situation, step: Step) -> bool:
+    """Port moves cannot tell apart two UDP peers that use each other's services and addresses from the same ports."""
+    if not isinstance(step, Datagram):
+        return False
+    same = [past for past in (*situation.past, step) if isinstance(past, Datagram) and past.sockets == step.sockets]
+    service_clients = {past.source for past in same if past.via != Via.DIRECT}
+    return len(service_clients) == 2 and any(past.via == Via.DIRECT for past in same)
+
+
+def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -> bool:
+    """A clash is resolved by the eBPF programs of the client's host for a guest in a container, and otherwise by NAT.
+
+    Neither takes over what the other has recorded before a migration.
+    """
+    if not isinstance(step, MoveGuest | Datagram | Connect):
+        return False
+    places = {guest: PLACES[place] for guest, place in situation.story.places}
+    direct, translated, migrated = set(), set(), set()
+    for past in (*situation.past, step):
+        if isinstance(past, Datagram | Connect):
+            key = past.source, past.target, past.source_port, past.port, past.version, type(past)
+            (direct if past.via == Via.DIRECT else translated).add(key)
+        elif isinstance(past, MoveGuest):
+            old, places[past.guest] = places[past.guest], PLACES[past.place]
+            was_nested, is_nested = old.link == Link.NESTED, places[past.guest].link == Link.NESTED
+            if was_nested != is_nested:
+                migrated |= {key for key in direct | translated if past.guest in key[:2]}
+            elif is_nested and old.host != places[past.guest].host:
+                migrated |= {key for key in direct & translated if past.guest == key[0]}
+    return bool(direct & translated & migrated)
+
+
+def conntrack_has_not_seen_direct_connections(situation: Situation, step: Step) -> bool:
+    """It first sees one when a guest has moved to a plain port. It picks up data, but finds a FIN or RST `invalid`."""
+    if not situation.story.drops_invalid or not isinstance(step, Shutdown | Close):
+        return False
+    ends = situation.ends_of(step)
+    for past in reversed(situation.past):
+        if isinstance(past, Connect | Talk) and past.connection == step.connection:
+            break
+        if isinstance(past, MoveGuest) and past.guest in ends and PLACES[past.place].link != Link.NESTED:
+            return True
+    return False
+
+
+def replies_need_the_hosts_neighbour_entry(situation: Situation, step: Step) -> bool:
+    """The host routes a service's replies, so it must learn a client's new MAC address. `br_netfilter` bridges them."""
+    if not isinstance(step, ChangeMac) or step.is_announced:
+        return False
+    requests = (past for past in situation.past if isinstance(past, Request))
+    return any(request.source == step.container and request.via != Via.DIRECT for request in requests)
+
+
+def tagged_frames_from_a_host(situation: Situation, step: Step) -> bool:
+    """A raw socket on the bridge, or on a macvlan of it, leaves the tag in the frame's data.
+
+    Subnet isolation cannot look behind it there, so the host's own containers do not get the frame.
+    """
+    if not isinstance(step, Frame) or step.content not in TAGGED:
+        return False
+    place = situation.place_of(step.source)
+    return step.source in HOSTS or (place is not None and place.link == Link.MACVLAN)
+
+
+def full_maps_forget_udp(situation: Situation, step: Step) -> bool:
+    """After an entry was evicted, a UDP server's packets are lost until its client sends again."""
+    last_churn = max((at for at, past in enumerate(situation.past) if isinstance(past, Churn)), default=0)
+    forgotten = [past for past in situation.past[:last_churn] if isinstance(past, Datagram)]
+    if isinstance(step, Push):
+        return any(past.target in (step.source, FLOATING) for past in forgotten)
+    return isinstance(step, Datagram) and any(
+        (past.source, past.source_port, past.port) == (step.target, step.port, step.source_port) for past in forgotten
+    )
+
+
+def masquerading_keeps_the_port(situation: Situation, step: Step) -> bool:
+    """kube-proxy's own rule gives a host's call of a cluster IP a random port. Ours comes first, and keeps the port.
+
+    Such a call then survives a flush, but it can take the tuple of a direct connection that conntrack has forgotten.
+    """
+    if not isinstance(step, Datagram | Connect) or step.source not in EXPOSED:
+        return False
+    flushes = (at for at, past in enumerate(situation.past) if past == FlushConntrack(step.source))
+    forgotten = (past for past in situation.past[: max(flushes, default=0)] if isinstance(past, Datagram | Connect))
+    return any(
+        (past.source, past.source_port, past.port) == (step.source, step.source_port, step.port)
+        and situation.end_at(past.target) == situation.end_at(step.target)
+        and (past.via == Via.CLUSTER_IP) != (step.via == Via.CLUSTER_IP)
+        for past in forgotten
+    )
+
+
+AVOIDED = (
+    macs_do_not_age,
+    unicast_teaches_only_two_hosts,
+    macvlans_register_without_a_frame,
+    plain_ports_have_no_hairpin_mode,
+    plain_ports_need_bridge_netfilter,
+    firewall_rejects_on_the_second_bridge,
+    host_calls_its_own_floating_address,
+    peers_mix_services_and_addresses,
+    moved_ports_stay_with_their_kind_of_port,
+    conntrack_has_not_seen_direct_connections,
+    replies_need_the_hosts_neighbour_entry,
+    tagged_frames_from_a_host,
+    full_maps_forget_udp,
+    masquerading_keeps_the_port,
+)
+
+
+# -- Settings that stories avoid -------------------------------------------------------------------------------------
+
+
+def sleeve_ignores_congestion(era: Era) -> bool:
+    """The sleeve's packets are not ECN-capable, so a congested underlay cannot mark the packets inside them."""
+    return era.setup.is_encrypted or any(isinstance(change, BlockVxlan | UseSleeve) for change in era.changes)
+
+
+# -- Corrections of what the twin saw --------------------------------------------------------------------------------
+
+
+def services_are_routed(situation: Situation, step: Traffic, expected: Observation, seen: Observation) -> Observation:
+    """A translated packet's TTL may be one lower: weavenet's host routes it, whereas `br_netfilter` only bridges it."""
+    if not any(isinstance(past, Datagram) and past.via != Via.DIRECT for past in (*situation.past, step)):
+        return expected
+    routed = {sighting: replace(sighting, ttl=sighting.ttl - 1) for sighting in expected.sightings}
+    sightings = (
+        routed[sighting] if routed[sighting] in seen.sightings else sighting for sighting in expected.sightings
+    )
+    return replace(expected, sightings=tuple(sorted(sightings)))
+
+
+def switch_protocols_stay_on_their_host(
+    situation: Situation, step: Traffic, expected: Observation, _: Observation
+) -> Observation:
+    """Frames for `01:80:c2:…` do not cross hosts. A Linux bridge without spanning tree forwards that protocol's."""
+    if not isinstance(step, Frame) or step.target != NEIGHBOUR_SWITCH:
+        return expected
+    host = situation.host_of(step.source)
+    local = (s for s in expected.sightings if situation.host_of(s.end) == host)
+    return replace(expected, sightings=tuple(local))
+
+
+CORRECTIONS = (services_are_routed, switch_protocols_stay_on_their_host)
