@@ -16,13 +16,14 @@ from itertools import count
 from pathlib import Path
 
 from tests.plain_switch import story_file
+from tests.plain_switch.eras import STORIES_PER_ROUND
 from tests.plain_switch.generate import DIMENSIONS, generate
 from tests.plain_switch.search import Finding, Search
 from tests.support import namespace_machine
 from tests.support.privileges import why_unprivileged
 
-FIRST_SEEDS = range(1_000_000, 1_000_000_000)
-"""Above the seeds of the test suite."""
+FIRST_SEEDS = range(10_000 * STORIES_PER_ROUND, 1_000_000_000, STORIES_PER_ROUND)
+"""Above the seeds of the test suite. Each begins a round, so that even a short run has the default settings."""
 PROGRESS_INTERVAL_S = 60
 
 
@@ -63,7 +64,7 @@ def _parse(argv: Sequence[str]) -> argparse.Namespace:
 def _explore(search: Search, args: argparse.Namespace) -> int:
     print(f"twin: starting at seed {args.first_seed}", flush=True)
     start_s = reported_s = time.monotonic()
-    played, failed = 0, []
+    played, failed, unconfirmed = 0, [], []
     for seed in range(args.first_seed, args.first_seed + args.seeds) if args.seeds else count(args.first_seed):
         try:
             finding = search.examine(generate(seed, args.mute))
@@ -73,7 +74,7 @@ def _explore(search: Search, args: argparse.Namespace) -> int:
         played += 1
         if finding is not None:
             _report(seed, finding, args)
-            failed += [str(seed)] if finding.is_confirmed else []
+            (failed if finding.is_confirmed else unconfirmed).append(str(seed))
         now_s = time.monotonic()
         if len(failed) == args.differences or (not args.seeds and now_s - start_s > args.minutes * 60):
             break
@@ -81,8 +82,19 @@ def _explore(search: Search, args: argparse.Namespace) -> int:
             reported_s = now_s
             print(f"twin: {played} stories so far", flush=True)
     print(f"twin: seeds {args.first_seed}:{args.first_seed + played} took {time.monotonic() - start_s:.0f} s")
-    print(f"twin: FAILED: seeds {', '.join(failed)}" if failed else f"twin: all {played} stories passed")
+    print(f"twin: {summary(played, failed, unconfirmed)}")
     return 1 if failed else 0
+
+
+def summary(played: int, failed: Sequence[str], unconfirmed: Sequence[str]) -> str:
+    """Return the last line of a run, given the seeds that have differed."""
+    parts = [f"FAILED: seeds {', '.join(failed)}"] if failed else []
+    if unconfirmed:
+        parts.append(f"{len(unconfirmed)} differed once, but not on fresh hosts: seeds {', '.join(unconfirmed)}")
+    if not parts:
+        return f"all {played} stories passed"
+    passed = played - len(failed) - len(unconfirmed)
+    return "; ".join((*parts, f"{passed} of {played} stories passed"))
 
 
 def _report(seed: int, finding: Finding, args: argparse.Namespace) -> None:

@@ -27,6 +27,7 @@ ERAS = (
     Era(Setup(is_encrypted=True), (RestartAgent("c"),)),
     Era(Setup(has_tiny_maps=True, underlay_version=6), (UseSleeve("a"),)),
 )
+STORIES_PER_ROUND = len(ERAS) * STORIES_PER_ERA
 
 
 def era_of(seed: int) -> Era:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import product
 from typing import Any
 
 from tests.plain_switch import host_rules, kernel, steps
@@ -66,6 +67,14 @@ def carry_out(stage: Stage, event: steps.Event) -> None:
         _change(stage, event)
     else:
         _HANDLERS[type(event)](stage, event)
+
+
+def correct_tables(stage: Stage, ends: Sequence[str]) -> None:
+    """Announce these ends to each other, so that no bridge and no neighbour cache has a stale entry for them."""
+    for name, other in product(ends, repeat=2):
+        announce(stage, name, name, seen_from=other)
+    if stage.holder:
+        announce(stage, stage.holder, FLOATING)
 
 
 def _apply_settings(stage: Stage, story: steps.Story) -> None:

@@ -134,6 +134,8 @@ class Port(StrEnum):
     HIGH_SERVER = "high-server"
     """A TCP server whose port is higher than those of its clients."""
     CLOSED = "closed"
+    SPARE = "spare"
+    """A client's port that no step of a story uses."""
 
 
 PORTS = {
@@ -141,6 +143,7 @@ PORTS = {
     Port.LOW: range(10_000, 20_000),
     Port.HIGH: range(20_000, 30_000),
     Port.HIGH_SERVER: range(65_535, 65_536),
+    Port.SPARE: range(5_000, 10_000),
     Port.CLOSED: range(9, 10),
 }
 """NAT never moves a client below port 1024, so the server's port stays the lower one."""

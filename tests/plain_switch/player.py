@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.plain_switch import accepted, bystanders, events, story_file
+from tests.plain_switch.accepted import disruptions
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.stage import Stage
@@ -147,9 +148,30 @@ class Player:
             pairs = zip(on_twin, on_weavenet, strict=True)
             expected, seen = _watch(situation, step, pairs, pace, self._linger_s(pace))
         if expected.sightings != seen.sightings:
+            if self._is_twin_only_stale(situation, step, expected, seen):
+                raise _Parted
             return _contrast(expected, seen), _contrast(seen, expected)
         captures = (stage.taps.captures() for stage in self._stages)
         return bystanders.compare(situation, *captures) or (str(seen), str(seen))
+
+    def _is_twin_only_stale(
+        self, situation: Situation, step: Traffic, expected: Observation, seen: Observation
+    ) -> bool:
+        """Return whether the twin delivers as much as weavenet has, once its tables are correct. The story must end."""
+        if not disruptions.may_have_outlived_twin(situation, step, expected, seen):
+            return False
+        twin, repetition = self._stages[0], disruptions.repetition_of(situation, step)
+        events.correct_tables(twin, [name for name in situation.story.cast if situation.is_on_segment(name)])
+        # The announcements release packets that have waited for ARP, which must not count.
+        self.steps += 1
+        twin.step_number = self.steps
+        for number in list(twin.connections):
+            twin.drop_connection(number)
+        with closing(EXCHANGES[type(repetition)](twin, repetition)) as exchange:
+            deadline_s = time.monotonic() + CAREFUL.quiet_s
+            while not (repeated := next(exchange)).is_complete and time.monotonic() < deadline_s:
+                time.sleep(HASTY.quiet_s)
+        return disruptions.has_twin_caught_up(step, repeated, seen)
 
     def _on_both(self, action: Callable[[Stage], None]) -> None:
         _at_once(self._thread, lambda: action(self._stages[0]), lambda: action(self._stages[1]))

@@ -5,6 +5,8 @@ The generator uses it to choose steps, and the player to skip those that shrinki
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tests.plain_switch.layout import (
     BYSTANDERS,
     CONTAINERS,
@@ -156,6 +158,15 @@ class Situation:
         """Return where a target is, if it is a guest."""
         return self.places.get(self.end_at(target))
 
+    def requests_of(self, step: Step) -> dict[int, Request]:
+        """Return the earlier requests whose connection or flow a step may continue, by their index in `past`."""
+        return {at: it for at, it in enumerate(self.past) if isinstance(it, Request) and _continues(step, it)}
+
+    def places_before(self, index: int) -> dict[str, Place]:
+        """Return where the guests were before a past step."""
+        moves = ((step.guest, step.place) for step in self.past[:index] if isinstance(step, MoveGuest))
+        return {guest: PLACES[place] for guest, place in (*self.story.places, *moves)}
+
     def host_of(self, name: str) -> str:
         """Return the host at which an end or a bystander is connected to the segment."""
         if name in BYSTANDERS:
@@ -194,3 +205,18 @@ class Situation:
             return False
         is_target_valid = step.target not in ENDS or (self.is_on_segment(step.target) and step.target != step.source)
         return self.is_on_segment(step.source) and is_target_valid
+
+
+def _continues(step: Step, request: Request) -> bool:
+    match step, request:
+        case Talk() | Shutdown() | Close(), Connect():
+            return step.connection == request.connection
+        case Push(), Datagram():
+            return request.target in (step.source, FLOATING)
+        case Datagram(), Datagram():
+            return step.sockets == request.sockets
+        case Connect(), Connect():
+            return replace(step, connection=request.connection) == request
+        case Ping(), Ping():
+            return replace(step, size=request.size) == request
+    return False

@@ -68,6 +68,8 @@ def nat_chooses_its_own_ports(situation: Situation, step: Step) -> bool:
 
 def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> bool:
     """A flush makes the twin forget who has opened a connection. weavenet keeps that in its own maps."""
+    if isinstance(step, SetPolicy):
+        return situation.has_happened(FlushConntrack)
     has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
     return isinstance(step, FlushConntrack) and has_policy
 

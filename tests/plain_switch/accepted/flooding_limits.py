@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.plain_switch.layout import CONTAINERS, ENDS, Link, Via, bystander_of
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, Link, Via, bystander_of
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import Request
 
@@ -27,10 +27,15 @@ def each_host_learns_for_itself(situation: Situation, copy: Copy) -> bool:
 
 
 def routed_packets_hide_their_sender(situation: Situation, copy: Copy) -> bool:
-    """The twin bridges a service's packets with their source MAC address, and learns it. weavenet routes them."""
-    ends = {copy.sender, copy.receiver}
-    requests = [past for past in situation.past if isinstance(past, Request) and ends <= situation.ends_of(past)]
-    return bool(requests) and all(request.via != Via.DIRECT for request in requests)
+    """The twin bridges a service's packets with their source MAC address, and learns it. weavenet routes them.
+
+    The host of the other end then does not know the address, whichever of its ends sends to it.
+    """
+    requests = [it for it in situation.past if isinstance(it, Request) and copy.receiver in situation.ends_of(it)]
+    direct = {name for it in requests if it.via == Via.DIRECT for name in situation.ends_of(it)}
+    translated = {name for it in requests if it.via != Via.DIRECT for name in situation.ends_of(it)}
+    hosts = [situation.host_of(name) for name in translated - {copy.receiver, FLOATING}]
+    return situation.host_of(copy.sender) in hosts and copy.sender not in direct
 
 
 def bridges_flood_for_plain_ports(situation: Situation, copy: Copy) -> bool:

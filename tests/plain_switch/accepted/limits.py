@@ -130,6 +130,22 @@ def _translated_calls(situation: Situation, step: Step) -> tuple[dict[str, Place
     return places, [(it.source, situation.end_at(it.target)) for it in translated]
 
 
+def migrated_clients_need_bridge_netfilter(situation: Situation, step: Step) -> bool:
+    """A host does not masquerade a guest in one of its containers, because the programs steer the replies to its NAT.
+
+    Once the guest has migrated to a plain port, only `br_netfilter` would translate the replies in such a connection.
+    """
+    if situation.story.has_bridge_netfilter:
+        return False
+    for at, call in situation.requests_of(step).items():
+        if call.via == Via.DIRECT or call.source not in situation.places:
+            continue
+        old, new = situation.places_before(at)[call.source], situation.places[call.source]
+        if old.container and not new.container and old.host == new.host == ENDS[call.source].gateway:
+            return True
+    return False
+
+
 def firewall_rejects_on_the_second_bridge(situation: Situation, step: Step) -> bool:
     """With `br_netfilter`, the host's firewall already sees a packet on the second bridge, where it is not reassembled.
 
@@ -245,6 +261,7 @@ AVOIDED = (
     macvlans_register_without_a_frame,
     plain_ports_have_no_hairpin_mode,
     plain_ports_need_bridge_netfilter,
+    migrated_clients_need_bridge_netfilter,
     firewall_rejects_on_the_second_bridge,
     host_calls_its_own_floating_address,
     peers_mix_services_and_addresses,

@@ -48,15 +48,15 @@ def send(stage: Stage, step: Frame) -> Exchange:
         yield observed(sightings, is_complete=bool(sightings) and step.target in ENDS)
 
 
-def announce(stage: Stage, name: str, owner: str) -> None:
+def announce(stage: Stage, name: str, owner: str, seen_from: str = "") -> None:
     """Send a gratuitous ARP request and a neighbour advertisement from an end, for the addresses of `owner`."""
     mac = stage.mac_of(name)
-    address = _packed(address_of(owner, 4), 4)
+    address = _packed(address_of(owner, 4, seen_from), 4)
     arp = _arp(ARP_REQUEST, mac, address, address)
     stage.taps.send(name, _ethernet(GROUP_MACS[EVERYBODY], mac, Content.ARP) + arp)
     if 6 not in ENDS[name].versions:
         return
-    address, all_nodes = _packed(address_of(owner, 6), 6), _packed(ALL_NODES, 6)
+    address, all_nodes = _packed(address_of(owner, 6, seen_from), 6), _packed(ALL_NODES, 6)
     flags = OVERRIDES | (IS_ROUTER if name in (*EXPOSED, ROUTER) else 0)
     rest = struct.pack("!B3x", flags) + address + TARGET_MAC_OPTION + _octets(mac)
     message = _with_checksum(socket.IPPROTO_ICMPV6, address + all_nodes, bytes((NEIGHBOUR_ADVERTISEMENT, 0)), rest)
