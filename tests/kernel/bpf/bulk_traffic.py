@@ -45,6 +45,11 @@ def _send_stream(source: Namespace, sink: Namespace, target: str) -> int:
     command = (sys.executable, probe.__file__, "sink", "5302", target)
     with subprocess.Popen(("nsenter", f"--net={sink.path}", *command), stdout=subprocess.PIPE, text=True) as reader:
         assert reader.stdout is not None
-        reader.stdout.readline()
-        assert not source.sh(sys.executable, probe.__file__, "pour", target, "5302", "0.3").returncode
-        return json.loads(reader.communicate(timeout=30)[0])["bytes"]
+        try:
+            reader.stdout.readline()
+            sender = source.sh(sys.executable, probe.__file__, "pour", target, "5302", "0.3")
+            assert sender.returncode == 0, sender.stderr
+            return json.loads(reader.communicate(timeout=30)[0])["bytes"]
+        finally:
+            # On a broken path, the sink never sees the end of the stream, and `Popen` would wait for it for ever.
+            reader.kill()
