@@ -22,11 +22,12 @@ class Era:
 
 ERAS = (
     Era(Setup(), (RestartAgent("a"), Join())),
-    Era(Setup(has_tiny_maps=True), (SetMtu(1300), BlockVxlan("c"))),
-    Era(Setup(has_second_addresses=True), (Join(WIREGUARD_MTU), RestartAgent("b"))),
+    Era(Setup(has_second_addresses=True, serves_inner_subnet=True), (Join(WIREGUARD_MTU), RestartAgent("b"))),
     Era(Setup(is_encrypted=True), (RestartAgent("c"),)),
+    Era(Setup(has_tiny_maps=True, serves_inner_subnet=True), (SetMtu(1300), BlockVxlan("c"))),
     Era(Setup(has_tiny_maps=True, underlay_version=6), (UseSleeve("a"),)),
 )
+"""The default settings come first. The two eras that never bypass the VXLAN device do not follow each other."""
 STORIES_PER_ROUND = len(ERAS) * STORIES_PER_ERA
 
 

@@ -21,6 +21,7 @@ from tests.plain_switch.layout import (
     LAN_BRIDGE,
     OVERHEAD,
     PLACES,
+    RENUMBERED,
     UNDERLAY_INTERFACE,
     Link,
     Via,
@@ -85,6 +86,9 @@ def _apply_settings(stage: Stage, story: steps.Story) -> None:
         stage.drops_invalid = story.drops_invalid
         for host in HOSTS:
             network[host].nft(host_rules.DROP_INVALID if story.drops_invalid else host_rules.ACCEPT_INVALID)
+    if story.mark_rules != stage.mark_rules:
+        stage.mark_rules = story.mark_rules
+        network.set_mark_rules(story.mark_rules)
     if story.is_congested != stage.is_congested:
         stage.is_congested = story.is_congested
         congestion = host_rules.congestion(network.ports_between_hosts)
@@ -100,6 +104,8 @@ def _undo_events(stage: Stage) -> None:
             _replace_interface(stage, name, 0)
         else:
             _change_mac(stage, steps.ChangeMac(name, 0))
+    if stage.network.is_renumbered:
+        _swap_address(stage, RENUMBERED)
     for owner in list(stage.segmenting):
         _set_offloads(stage, steps.SetOffloads(owner, is_segmenting=False))
 
@@ -195,6 +201,22 @@ def _replace_interface(stage: Stage, name: str, variant: int) -> None:
     adjustments.announce_ahead_of_the_agent(stage, name)
 
 
+def _renumber(stage: Stage, step: steps.Renumber) -> None:
+    _swap_address(stage, step.container)
+    stage.join_groups(step.container)
+
+
+def _swap_address(stage: Stage, name: str) -> None:
+    network = stage.network
+    if stage.holder == name:
+        _release_floating_address(stage)
+    network.detach(name)
+    network.is_renumbered = not network.is_renumbered
+    network.attach(name, stage.mac_of(name))
+    network.configure(name)
+    adjustments.announce_ahead_of_the_agent(stage, name)
+
+
 def _flush_neighbours(stage: Stage, step: steps.FlushNeighbours) -> None:
     kernel.flush_neighbours(stage.network[step.end], device_of(step.end))
     # IPv6 forgets the path MTUs behind an unknown router by a timer, which would differ between the networks.
@@ -257,6 +279,7 @@ _HANDLERS: dict[type[steps.Event], Callable[[Stage, Any], None]] = {
     steps.MoveAddress: _move_address,
     steps.Flap: _flap,
     steps.Reattach: _reattach,
+    steps.Renumber: _renumber,
     steps.FlushNeighbours: _flush_neighbours,
     steps.AgeBridges: _age_bridges,
     steps.FlushConntrack: _flush_conntrack,

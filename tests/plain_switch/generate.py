@@ -3,6 +3,7 @@
 Faults hide in combinations, so collisions must be common: a story has two to four ends, few ports, and only some kinds
 of step and service (swarm testing). Other faults need one rare pair of ends under one setting. Traffic costs far less
 than a setting does, so some stories have extra ends, and close with a survey: one request for each pair of ends.
+A story with policies ends with one that denies what is open.
 """
 
 from __future__ import annotations
@@ -15,10 +16,22 @@ from itertools import permutations
 from tests.plain_switch import accepted, eras, steps
 from tests.plain_switch.accepted import limits
 from tests.plain_switch.dice import Dice, dimension_of
-from tests.plain_switch.layout import BEHIND_ROUTER, ENDS, FOUNDERS, GUESTS, JOINER, MAIN, PLACES, Link, Via
+from tests.plain_switch.layout import (
+    BEHIND_ROUTER,
+    ENDS,
+    EXPORTS,
+    FOUNDERS,
+    GUESTS,
+    JOINER,
+    MAIN,
+    OUTSIDE,
+    PLACES,
+    Link,
+    Via,
+)
 from tests.plain_switch.makers import MAKERS, Draft, NoSuchEnd, choose_policy, possible_places
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import Change, Step, Story
+from tests.plain_switch.steps import Change, MarkRules, Policy, Step, Story
 
 STEPS_PER_STORY, ATTEMPTS_PER_STORY = 50, 1000
 SWARM_FACTORS = (0, 1, 1, 3)
@@ -26,7 +39,10 @@ SWARM_FACTORS = (0, 1, 1, 3)
 THEMES = (steps.MoveGuest, steps.MoveGuest, steps.ChangeMac, steps.MoveAddress, steps.Connect, steps.Datagram)
 THEME_WEIGHT = 20
 """One kind of step gets this weight in each story, because some faults need it several times in a row."""
-POLICY_SHARE = 0.35
+POLICY_SHARE, FORWARDERS_SHARE, MARK_RULES_SHARE = 0.35, 0.35, 0.7
+EXPORT_SHARE = 0.15
+"""Of stories in which the outside uses an export. By chance, it would meet a given one in few stories."""
+DENIALS = (Policy(ingress=()), Policy(egress=()), Policy(ingress=(), egress=()))
 SURVEY_SHARE, SURVEY_SHARE_WITH_POLICY, SURVEY_ENDS = 0.25, 0.75, 8
 """Extra ends are no bystanders, so the other stories have none."""
 SURVEY_KINDS = (steps.Datagram, steps.Datagram, steps.Connect, steps.Ping)
@@ -35,6 +51,7 @@ SETUP_DIMENSIONS = {
     "tiny-maps": {"has_tiny_maps": False},
     "encryption": {"is_encrypted": False},
     "second-addresses": {"has_second_addresses": False},
+    "inner-subnet": {"serves_inner_subnet": False},
     "ipv6-underlay": {"underlay_version": 4},
 }
 DIMENSIONS = (
@@ -43,8 +60,9 @@ DIMENSIONS = (
     *ENDS,
     *Link,
     *SERVICES,
+    *MarkRules,
     *SETUP_DIMENSIONS,
-    *("policy", "ipv6", "drops-invalid", "no-bridge-netfilter", "congestion"),
+    *("policy", "forwarders", "ipv6", "drops-invalid", "no-bridge-netfilter", "congestion"),
     *("silent-moves", "shared-ports", "bystanders", "survey"),
 )
 """What can be muted, so that one open fault does not end every run."""
@@ -53,36 +71,49 @@ DIMENSIONS = (
 def generate(seed: int, muted: Collection[str] = ()) -> Story:
     dice = Dice(seed, muted)
     earlier, own = ([c for c in changes if dimension_of(type(c)) not in muted] for changes in eras.changes_of(seed))
+    draft = _begin(dice, eras.era_of(seed), has_joiner=any(isinstance(it, steps.Join) for it in (*earlier, *own)))
+    opening, weights = draft.situation.story, _choose_weights(draft)
+    _write(draft, earlier, weights, STEPS_PER_STORY // 2)
+    _write(draft, own, weights, STEPS_PER_STORY)
+    _end(draft, has_churn=opening.setup.has_tiny_maps and dimension_of(steps.Churn) not in muted)
+    if opening.cast != draft.cast:
+        _survey(draft)
+    if draft.has_policy and dimension_of(steps.SetPolicy) not in muted:
+        _deny_open_connections(draft)
+    return replace(opening, steps=tuple(draft.situation.past))
+
+
+def _begin(dice: Dice, era: eras.Era, *, has_joiner: bool) -> Draft:
+    """Choose a story's ends and settings."""
     has_policy = dice.has("policy", POLICY_SHARE)
-    has_joiner = any(isinstance(change, steps.Join) for change in (*earlier, *own))
-    ends = _rank_ends(dice, has_policy=has_policy, has_joiner=has_joiner)
+    has_forwarders = has_policy and dice.has("forwarders", FORWARDERS_SHARE)
+    setup = _setup(era, dice.muted)
+    ends = _rank_ends(dice, setup, can_route=has_forwarders or not has_policy, has_joiner=has_joiner)
+    is_about_export = dice.has(Via.EXPORT, EXPORT_SHARE)
+    if is_about_export:
+        ends = _with_export_first(dice, ends)
     leads = ends[: dice.choice((2, 3, 3, 4))]
     has_survey = dice.has("survey", SURVEY_SHARE_WITH_POLICY if has_policy else SURVEY_SHARE)
     cast = (*leads, *dice.sample(ends[len(leads) :], len(ends) - len(leads)))[:SURVEY_ENDS] if has_survey else leads
-    places = _choose_places(dice, leads, has_policy=has_policy)
+    places = _choose_places(dice, leads, possible_places(dice, has_policy=has_policy, has_forwarders=has_forwarders))
     has_bridge_netfilter = not dice.has("no-bridge-netfilter", 0.25)
     opening = Story(
         cast=cast,
         steps=(),
         places=tuple((guest, dice.choice(places)) for guest in cast if guest in GUESTS),
-        policy=choose_policy(dice, cast) if has_policy and dice.chance(0.8) else None,
+        policy=choose_policy(dice, cast, has_forwarders=has_forwarders) if has_policy and dice.chance(0.8) else None,
         # The twin would drop bridged packets in any case.
         drops_invalid=dice.has("drops-invalid", 0.4) and has_bridge_netfilter,
         has_bridge_netfilter=has_bridge_netfilter,
-        is_congested=dice.has("congestion", 0.15) and not limits.sleeve_ignores_congestion(eras.era_of(seed)),
-        has_bystanders="bystanders" not in muted,
-        setup=_setup(seed, muted),
+        is_congested=dice.has("congestion", 0.15) and not limits.sleeve_ignores_congestion(era),
+        mark_rules=_choose_mark_rules(dice, has_policy=has_policy) if OUTSIDE in cast else None,
+        has_bystanders="bystanders" not in dice.muted,
+        setup=setup,
     )
-    ipv6_share = 0 if "ipv6" in muted else dice.choice((0, 0, 0.5, 1))
+    ipv6_share = 0 if "ipv6" in dice.muted else dice.choice((0, 0, 0.5, 1))
     silent_share = dice.choice((0, 0.3, 0.8))
-    draft = Draft(dice, Situation(opening), leads, places, _choose_vias(dice), ipv6_share, silent_share, has_policy)
-    weights = _choose_weights(draft)
-    _write(draft, earlier, weights, STEPS_PER_STORY // 2)
-    _write(draft, own, weights, STEPS_PER_STORY)
-    _end(draft, has_churn=opening.setup.has_tiny_maps and dimension_of(steps.Churn) not in muted)
-    if has_survey:
-        _survey(draft)
-    return replace(opening, steps=tuple(draft.situation.past))
+    vias = [Via.DIRECT, Via.EXPORT, Via.EXPORT] if is_about_export else _choose_vias(dice)
+    return Draft(dice, Situation(opening), leads, places, vias, ipv6_share, silent_share, has_policy, has_forwarders)
 
 
 def _write(draft: Draft, changes: Sequence[Change], weights: dict[type[Step], float], length: int) -> None:
@@ -104,7 +135,23 @@ def _end(draft: Draft, *, has_churn: bool) -> None:
     if has_churn:
         translated_first = sorted(connects, key=lambda connect: connect.via == Via.DIRECT)
         _add_first_playable(situation, [steps.Churn(connect.source, connect.target) for connect in translated_first])
-    for connect in connects:
+    _talk_on_all_connections(draft)
+
+
+def _deny_open_connections(draft: Draft) -> None:
+    """Close one direction or both, and then use all connections and the last flow of each UDP server."""
+    situation = draft.situation
+    denial = replace(draft.dice.choice(DENIALS), has_forwarders=draft.has_forwarders)
+    _add_first_playable(situation, [steps.SetPolicy(denial)])
+    _talk_on_all_connections(draft)
+    for server, request in {it.target: it for it in situation.past if isinstance(it, steps.Datagram)}.items():
+        for step in draft.dice.sample((steps.Push(situation.end_at(server)), request), 2):
+            _add_first_playable(situation, [step])
+
+
+def _talk_on_all_connections(draft: Draft) -> None:
+    situation = draft.situation
+    for connect in situation.connections.values():
         sides = (True, False) if draft.dice.chance(0.7) else (False, True)
         _add_first_playable(situation, [steps.Talk(connect.connection, is_from_server) for is_from_server in sides])
 
@@ -126,29 +173,39 @@ def _add_first_playable(situation: Situation, candidates: Iterable[Step]) -> Non
         situation.advance(step)
 
 
-def _setup(seed: int, muted: Collection[str]) -> steps.Setup:
-    setup = eras.era_of(seed).setup
+def _setup(era: eras.Era, muted: Collection[str]) -> steps.Setup:
+    setup = era.setup
     for dimension, fields in SETUP_DIMENSIONS.items():
         if dimension in muted:
             setup = replace(setup, **fields)
     return setup
 
 
-def _rank_ends(dice: Dice, *, has_policy: bool, has_joiner: bool) -> tuple[str, ...]:
-    """Order the ends at random, preferring one host and the main subnet. Under a policy, no container may route."""
+def _rank_ends(dice: Dice, setup: steps.Setup, *, can_route: bool, has_joiner: bool) -> tuple[str, ...]:
+    """Order the ends at random, preferring one host and the main subnet."""
     near, weights = dice.choice(FOUNDERS), {}
-    for name in dice.unmuted(ENDS):
+    for name in filter(setup.has_end, dice.unmuted(ENDS)):
         end = ENDS[name]
-        if (end.host == JOINER and not has_joiner) or (name == BEHIND_ROUTER and has_policy):
+        if (end.host == JOINER and not has_joiner) or (name == BEHIND_ROUTER and not can_route):
             continue
         is_favoured = near in (name, end.host) or name in GUESTS or end.host == JOINER
         weights[name] = (2.5 if is_favoured else 1) * (1 if MAIN in end.subnets else 0.7)
     return tuple(sorted(weights, key=lambda name: dice.expovariate(weights[name])))
 
 
-def _choose_places(dice: Dice, cast: Sequence[str], *, has_policy: bool) -> list[str]:
-    """Choose a few places for guests, two of them on one host."""
-    names = possible_places(dice, has_policy=has_policy)
+def _with_export_first(dice: Dice, ends: Sequence[str]) -> tuple[str, ...]:
+    """Move the outside and the target of one export to the front."""
+    target = dice.choice([name for name in EXPORTS if name != OUTSIDE])
+    return tuple(sorted(ends, key=lambda name: name not in (OUTSIDE, target)))
+
+
+def _choose_mark_rules(dice: Dice, *, has_policy: bool) -> MarkRules | None:
+    choices = [it for it in dice.unmuted(MarkRules) if not (has_policy and limits.overwrites_the_policys_marks(it))]
+    return dice.choice(choices) if choices and dice.chance(MARK_RULES_SHARE) else None
+
+
+def _choose_places(dice: Dice, cast: Sequence[str], names: Sequence[str]) -> list[str]:
+    """Choose a few of these places for guests, two of them on one host."""
     first = dice.choice(names)
     nearby = [name for name in names if PLACES[name].host == PLACES[first].host]
     return [first, dice.choice(nearby), dice.choice(names), *(name for name in names if name in cast)]
@@ -168,8 +225,13 @@ def _choose_weights(draft: Draft) -> dict[type[Step], float]:
         # The first of these would rule out silent moves; see `limits.macs_do_not_age`.
         weights |= dict.fromkeys((steps.AgeBridges, steps.Flap, steps.Reattach), 0)
     weights[steps.Datagram] = weights[steps.Datagram] or weights[steps.Connect] or 10
-    # Under a policy, a container may not send from the floating address.
-    weights[steps.MoveAddress if draft.has_policy else steps.SetPolicy] = 0
+    # See `artefacts.conntrack_holds_the_twins_policy_state`.
+    weights[steps.FlushConntrack if draft.has_policy else steps.SetPolicy] = 0
+    if draft.has_policy:
+        # Few ends can hold the address, so one early move is enough.
+        weights[steps.MoveAddress] = THEME_WEIGHT / 4 if draft.has_forwarders else 1
+    if OUTSIDE in draft.cast and Via.EXPORT in draft.vias:
+        weights[steps.Renumber] = THEME_WEIGHT / 4
     if not draft.situation.story.setup.has_tiny_maps:
         weights[steps.Churn] = 0
     return {kind: weight for kind, weight in weights.items() if dimension_of(kind) not in dice.muted}

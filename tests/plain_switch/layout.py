@@ -2,6 +2,7 @@
 
     x (outside) ── a ═══════ b ═══════ c          a and c are exposed, and meet only through b
                    a1 a2 a3  b1 b2     c1 c2 c3   containers; a3 and c3 are in a second subnet, b2 is in both
+                   a4                  c4 │  c5   a4 and c5 are in a subnet inside the first; c4 changes its address
                    ║                   ║  └─ r    a client behind the routing container c2
                    ╚════════ d ════════╝          a host that may join, with the container d1
 
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from ipaddress import IPv4Network
 
 VERSIONS = (4, 6)
 BRIDGE, INTERFACE, UNDERLAY_INTERFACE, LAN_BRIDGE = "weave", "ethwe", "eth0", "lan"
@@ -21,19 +23,29 @@ DEFAULT_MTU, OVERHEAD = 1376, 124
 
 @dataclass(frozen=True, slots=True)
 class Subnet:
-    """An IPv4 /24 and an IPv6 /64, by the text with which their addresses begin."""
+    """An IPv4 /24 or a part of it, and an IPv6 /64, by the text with which their addresses begin."""
 
     ipv4: str
     ipv6: str
+    ipv4_offset: int = 0
+    ipv4_prefix: int = 24
+
+    @property
+    def broadcast(self) -> str:
+        return str(IPv4Network(self.cidr(4)).broadcast_address)
 
     def address(self, number: int, version: int) -> str:
-        return f"{self.ipv4 if version == 4 else self.ipv6}{number}"
+        return f"{self.ipv4}{self.ipv4_offset + number}" if version == 4 else f"{self.ipv6}{number}"
 
     def cidr(self, version: int, number: int = 0) -> str:
-        return f"{self.address(number, version)}/{24 if version == 4 else 64}"
+        return f"{self.address(number, version)}/{self.ipv4_prefix if version == 4 else 64}"
 
 
 MAIN, SECOND = Subnet("10.32.0.", "fd32::"), Subnet("10.33.0.", "fd33::")
+INNER = Subnet(MAIN.ipv4, "fd32:0:0:1::", ipv4_offset=128, ipv4_prefix=26)
+"""It lies inside `MAIN` in IPv4, and beside it in IPv6. Hosts are in it only under `Setup.serves_inner_subnet`."""
+SUBNETS = (MAIN, SECOND, INNER)
+ALLOCATION_RANGES = (MAIN.cidr(4), "fd32::/63")
 UNDERLAY, ROUTED = Subnet("198.18.77.", "fd18::"), Subnet("192.168.9.", "fd09::")
 SERVICE_RANGE = {4: "10.96.0.0/16", 6: "fd00:96::/64"}
 GROUP = {4: "239.1.1.1", 6: "ff15::1"}
@@ -60,10 +72,7 @@ class End:
     """The exposed host through which it reaches services and the outside."""
     host: str = ""
     """The host of a container."""
-
-    @property
-    def versions(self) -> tuple[int, ...]:
-        return (4,) if self.kind == Kind.DOCKER else VERSIONS
+    versions: tuple[int, ...] = VERSIONS
 
 
 HOSTS = {"a": 1, "b": 2, "c": 3, "d": 4}
@@ -74,14 +83,17 @@ ENDS = {
     "a1": End(Kind.CNI, 11, host="a"),
     "a2": End(Kind.ATTACHED, 12, host="a"),
     "a3": End(Kind.ATTACHED, 13, (SECOND,), host="a"),
-    "b1": End(Kind.DOCKER, 21, host="b"),
+    "a4": End(Kind.ATTACHED, 14, (INNER,), host="a"),
+    "b1": End(Kind.DOCKER, 21, host="b", versions=(4,)),
     "b2": End(Kind.ATTACHED, 22, (MAIN, SECOND), host="b"),
     "c1": End(Kind.CNI, 31, gateway="c", host="c"),
     "c2": End(Kind.ATTACHED, 32, gateway="c", host="c"),
     "c3": End(Kind.ATTACHED, 33, (SECOND,), gateway="c", host="c"),
+    "c4": End(Kind.ATTACHED, 34, gateway="c", host="c", versions=(4,)),
+    "c5": End(Kind.ATTACHED, 36, (INNER,), host="c"),
     "d1": End(Kind.ATTACHED, 41, host="d"),
-    "a": End(Kind.HOST, HOSTS["a"]),
-    "c": End(Kind.HOST, HOSTS["c"], gateway="c"),
+    "a": End(Kind.HOST, HOSTS["a"], (MAIN, INNER)),
+    "c": End(Kind.HOST, HOSTS["c"], (MAIN, INNER), gateway="c"),
     "g": End(Kind.GUEST, 51, gateway="c"),
     "p": End(Kind.GUEST, 52),
     "x": End(Kind.EXTERNAL, 70, (UNDERLAY,)),
@@ -89,6 +101,11 @@ ENDS = {
 }
 CONTAINERS = tuple(name for name, end in ENDS.items() if end.host)
 GUESTS = tuple(name for name, end in ENDS.items() if end.kind == Kind.GUEST)
+INNER_CONTAINERS = tuple(name for name in CONTAINERS if INNER in ENDS[name].subnets)
+FORWARDERS = ("a2", "c1", "c2")
+"""The containers with the label that asks to forward packets under a policy."""
+RENUMBERED, SECOND_NUMBER = "c4", 35
+"""The container whose address can change while it runs, and the last part of its other address."""
 FLOATING, FLOATING_NUMBER = "floating", 99
 """The name of an address that moves between ends, as with keepalived."""
 BYSTANDERS = {f"{host}-bystander": host for host in HOSTS}
@@ -165,12 +182,13 @@ class Via(StrEnum):
     """A port of `weave service export`, or of `weave service import` for the outside."""
 
 
-SERVED = (*(name for name, end in ENDS.items() if MAIN in end.subnets and end.kind != Kind.HOST), FLOATING, OUTSIDE)
-"""The targets of services."""
-EXPORTS = {"a1": 8101, "c1": 8102, OUTSIDE: 8103, "c2": 8104}
+_FIXED_IN_MAIN = [name for name, end in ENDS.items() if MAIN in end.subnets and name != RENUMBERED]
+SERVED = (*(name for name in _FIXED_IN_MAIN if name not in HOSTS), FLOATING, OUTSIDE)
+"""The targets of the operator's and kube-proxy's services."""
+EXPORTS = {"a1": 8101, "c1": 8102, OUTSIDE: 8103, "c2": 8104, RENUMBERED: 8105, "a4": 8106, "c5": 8107}
 """The port on the exposed hosts that leads to each of these ends."""
-KEEPS_CLIENTS = "c2"
-"""The target of the export with `--keep-client-address`, which is IPv4 only. Its gateway is not that of the outside."""
+KEEP_CLIENTS = ("c2", RENUMBERED, "c5")
+"""The targets of exports with `--keep-client-address`, which is IPv4 only. Their own routes would lose the replies."""
 _SERVICE_BLOCKS = {Via.SERVICE: 1, Via.OTHER_SERVICE: 2, Via.EMPTY_SERVICE: 3}
 
 
@@ -197,13 +215,13 @@ def address_of(name: str, version: int, seen_from: str = "") -> str:
 
 
 def addresses_of(name: str, version: int) -> list[str]:
-    return [subnet.address(number_of(name), version) for subnet in subnets_of(name)]
+    """Return all addresses that an end can have."""
+    numbers = (number_of(name), SECOND_NUMBER) if name == RENUMBERED else (number_of(name),)
+    return [subnet.address(number, version) for subnet in subnets_of(name) for number in numbers]
 
 
-def cidrs_of(name: str) -> list[str]:
-    """Return the addresses of an end's interface, with their prefix lengths."""
-    end = ENDS[name]
-    return [subnet.cidr(version, end.number) for subnet in end.subnets for version in end.versions]
+def exported_versions(name: str) -> tuple[int, ...]:
+    return (4,) if name in KEEP_CLIENTS else VERSIONS
 
 
 def service_address(via: Via, name: str, version: int) -> str:

@@ -12,10 +12,12 @@ from tests.plain_switch.layout import (
     ENDS,
     EXPOSED,
     FLOATING,
+    FORWARDERS,
     FOUNDERS,
     GUESTS,
     MAIN,
     PLACES,
+    RENUMBERED,
     Link,
     Port,
     Via,
@@ -51,6 +53,8 @@ class Draft:
     silent_share: float
     has_policy: bool
     """Whether the story may have one at some time."""
+    has_forwarders: bool
+    """Whether its policies let some containers forward packets."""
     only_pair: tuple[str, str] | None = None
     """The client and the server of all traffic, if they are not to be chosen."""
 
@@ -86,17 +90,23 @@ class NoSuchEnd(Exception):
     """The cast has no end that a step needs."""
 
 
-def choose_policy(dice: Dice, cast: Sequence[str]) -> Policy:
+def choose_policy(dice: Dice, cast: Sequence[str], *, has_forwarders: bool) -> Policy:
     has_ingress, has_egress = dice.choice(((True, False), (True, False), (False, True), (True, True)))
     others = [name for name in cast if name not in EXPOSED]
     denied = (dice.choice(others),) if others and dice.chance(0.2) else ()
-    return Policy(_rules(dice, cast) if has_ingress else None, _rules(dice, cast) if has_egress else None, denied)
+    peers = (*cast, FLOATING) if has_forwarders else cast
+    ingress = _rules(dice, peers) if has_ingress else None
+    egress = _rules(dice, peers) if has_egress else None
+    return Policy(ingress, egress, denied, has_forwarders)
 
 
-def possible_places(dice: Dice, *, has_policy: bool) -> list[str]:
-    """Under a policy, a container may not send for a guest, and the twin cannot judge a macvlan on its bridge."""
-    links = [Link.PORT, Link.LAN] if has_policy else list(Link)
-    return [name for name, place in PLACES.items() if place.link in (dice.unmuted(links) or links)]
+def possible_places(dice: Dice, *, has_policy: bool, has_forwarders: bool) -> list[str]:
+    """Under a policy, only a forwarder may send for a guest, and the twin cannot judge a macvlan on its bridge."""
+    names = list(PLACES)
+    if has_policy:
+        names = [name for name in names if PLACES[name].link in (Link.PORT, Link.LAN)]
+        names += FORWARDERS if has_forwarders else ()
+    return [name for name in names if PLACES[name].link not in dice.muted] or names
 
 
 def _rules(dice: Dice, cast: Sequence[str]) -> tuple[Rule, ...]:
@@ -148,6 +158,8 @@ def _frame(draft: Draft) -> Step:
     if dice.chance(0.4):
         return steps.Frame(source, target, dice.choice(list(Content)))
     content = dice.choice((Content.ARP, Content.IPV4, Content.IPV6 if draft.ipv6_share else Content.IPV4))
+    if target == steps.EVERYBODY and dice.chance(0.6):
+        return steps.Frame(source, target, content, claimed_address=dice.choice((steps.UNSPECIFIED, steps.LINK_LOCAL)))
     if dice.chance(0.2):
         return steps.Frame(source, target, content, claimed_mac=dice.choice(RESERVED_MACS))
     return steps.Frame(source, target, content, claimed_address=dice.choice(list(ENDS)) if dice.chance() else "")
@@ -157,14 +169,20 @@ def _move_guest(draft: Draft) -> Step:
     """Half of the moves stay on their host, where only the port tells the two places apart."""
     dice, guest = draft.dice, draft.member(GUESTS)
     here = draft.situation.places[guest]
-    possible = possible_places(dice, has_policy=draft.has_policy)
+    possible = possible_places(dice, has_policy=draft.has_policy, has_forwarders=draft.has_forwarders)
     nearby = [name for name in possible if PLACES[name].host == here.host and PLACES[name] != here]
+    if here.container and dice.chance():
+        nearby = [name for name in nearby if PLACES[name].container]
     place = dice.choice(nearby if nearby and dice.chance() else draft.places)
     return steps.MoveGuest(guest, place, draft.is_announced(), keeps_neighbours=dice.chance(0.7))
 
 
 def _move_address(draft: Draft) -> Step:
-    holder = draft.member([name for name, end in ENDS.items() if MAIN in end.subnets])
+    """Under a policy, only guests and forwarders can send from the floating address."""
+    if draft.has_policy:
+        holder = draft.member((*GUESTS, *FORWARDERS) if draft.has_forwarders else GUESTS)
+    else:
+        holder = draft.member([name for name, end in ENDS.items() if MAIN in end.subnets])
     return steps.MoveAddress(holder, draft.is_announced())
 
 
@@ -174,7 +192,8 @@ def _set_offloads(draft: Draft) -> Step:
 
 
 def _set_policy(draft: Draft) -> Step:
-    return steps.SetPolicy(choose_policy(draft.dice, draft.situation.story.cast) if draft.dice.chance(0.9) else None)
+    policy = choose_policy(draft.dice, draft.situation.story.cast, has_forwarders=draft.has_forwarders)
+    return steps.SetPolicy(policy if draft.dice.chance(0.9) else None)
 
 
 MAKERS: dict[type[Step], tuple[float, Callable[[Draft], Step]]] = {
@@ -194,6 +213,7 @@ MAKERS: dict[type[Step], tuple[float, Callable[[Draft], Step]]] = {
     steps.MoveAddress: (2, _move_address),
     steps.Flap: (0.5, lambda d: steps.Flap(d.member(CONTAINERS))),
     steps.Reattach: (0.2, lambda d: steps.Reattach(d.member(REATTACHED), d.dice.choice((0, 3)))),
+    steps.Renumber: (0.7, lambda d: steps.Renumber(d.member([RENUMBERED]))),
     steps.FlushNeighbours: (3, lambda d: steps.FlushNeighbours(d.member())),
     steps.AgeBridges: (6, lambda _: steps.AgeBridges()),
     steps.FlushConntrack: (1, lambda d: steps.FlushConntrack(d.dice.choice(EXPOSED))),

@@ -19,6 +19,7 @@ from tests.plain_switch.layout import (
     CONTAINERS,
     DEFAULT_MTU,
     ENDS,
+    EXPORTS,
     EXPOSED,
     FOUNDERS,
     HOSTS,
@@ -26,22 +27,23 @@ from tests.plain_switch.layout import (
     LAN_BRIDGE,
     MAIN,
     OUTSIDE,
+    RENUMBERED,
     ROUTED,
     ROUTER,
-    SECOND,
+    SECOND_NUMBER,
     SERVICE_RANGE,
+    SUBNETS,
     UNDERLAY,
     UNDERLAY_INTERFACE,
     VERSIONS,
     address_of,
     bystander_of,
-    cidrs_of,
     containers_on,
     device_of,
     original_mac,
 )
 from tests.plain_switch.namespace import Namespace
-from tests.plain_switch.steps import Change, Policy, Setup
+from tests.plain_switch.steps import Change, MarkRules, Policy, Setup
 from tests.support.timeouts import TIMEOUT_S
 
 SWITCH = "switch"
@@ -102,6 +104,8 @@ class Network(ABC):
         self.namespaces: dict[str, Namespace] = {}
         self.mtu = DEFAULT_MTU
         self.policy: Policy | None = None
+        self.is_renumbered = False
+        """Whether `RENUMBERED` has its other address."""
         self.hosts = list(FOUNDERS)
         """Those that have joined."""
 
@@ -112,6 +116,24 @@ class Network(ABC):
     def containers(self) -> list[str]:
         """Those on the hosts that have joined."""
         return [name for name in CONTAINERS if ENDS[name].host in self.hosts]
+
+    @property
+    def exports(self) -> list[str]:
+        """The targets of the exports and the import."""
+        return [name for name in EXPORTS if self.setup.has_end(name)]
+
+    def address_of(self, name: str, version: int, seen_from: str = "") -> str:
+        """Like `layout.address_of`, but return the present address of a container that has changed it."""
+        if name == RENUMBERED and self.is_renumbered:
+            return MAIN.address(SECOND_NUMBER, version)
+        return address_of(name, version, seen_from)
+
+    def cidrs_of(self, name: str) -> list[str]:
+        """Return the present addresses of an end's interface, with their prefix lengths."""
+        end = ENDS[name]
+        number = SECOND_NUMBER if name == RENUMBERED and self.is_renumbered else end.number
+        subnets = (MAIN,) if name in HOSTS and not self.setup.serves_inner_subnet else end.subnets
+        return [subnet.cidr(version, number) for subnet in subnets for version in end.versions]
 
     def start(self) -> None:
         for name in dict.fromkeys((*HOSTS, *ENDS, *BYSTANDERS, SWITCH)):
@@ -144,15 +166,15 @@ class Network(ABC):
         self._freeze_neighbours(name, device)
         for version in end.versions:
             # Only isolation, and no missing route, may keep the subnets apart.
-            others = [subnet.cidr(version) for subnet in (MAIN, SECOND) if subnet not in end.subnets]
+            others = [subnet.cidr(version) for subnet in SUBNETS if subnet not in end.subnets]
             routes += [f"{cidr} dev {device}" for cidr in others]
             if MAIN not in end.subnets:
                 continue
-            source = f"src {address_of(name, version)}"
+            source = f"src {self.address_of(name, version)}"
             if name != ROUTER:
                 routes.append(f"{ROUTED.cidr(version)} via {address_of(ROUTER, version)} {source}")
             if name in HOSTS:
-                routes.append(f"{SERVICE_RANGE[version]} dev {device}")
+                routes.append(f"{SERVICE_RANGE[version]} dev {device} {source}")
             else:
                 gateway = address_of(end.gateway, version)
                 outside = (UNDERLAY.cidr(version), SERVICE_RANGE[version])
@@ -165,7 +187,8 @@ class Network(ABC):
         soon(lambda: not kernel.has_tentative_address(self[name], index), f"the addresses of {name}")
 
     def raise_interface(self, name: str) -> None:
-        self[name].ip(f"link set {INTERFACE} up", *(f"addr add {cidr} dev {INTERFACE}" for cidr in cidrs_of(name)))
+        addresses = (f"addr add {cidr} dev {INTERFACE}" for cidr in self.cidrs_of(name))
+        self[name].ip(f"link set {INTERFACE} up", *addresses)
 
     def add_port(self, owner: str, name: str, *, bridge: str = BRIDGE, mac: str = "") -> None:
         """Connect a namespace to a bridge by a veth pair, as a hypervisor would."""
@@ -231,6 +254,10 @@ class Network(ABC):
     def set_bridge_netfilter(self, *, is_on: bool) -> None:
         """Let the hosts' IP firewalls see bridged packets, or not."""
 
+    @abstractmethod
+    def set_mark_rules(self, rules: MarkRules | None) -> None:
+        """Replace the rules of another program that uses packet marks."""
+
     def _freeze_neighbours(self, name: str, device: str) -> None:
         for version in VERSIONS:
             self[name].sysctl({f"ipv{version}/neigh/{device}/{key}": n for key, n in FROZEN_NEIGHBOURS.items()})
@@ -258,7 +285,7 @@ class Network(ABC):
         for version in VERSIONS:
             self[BEHIND_ROUTER].ip(f"route add default via {ROUTED.address(1, version)}")
             gateway = UNDERLAY.address(HOSTS[ENDS[OUTSIDE].gateway], version)
-            inside = (MAIN.cidr(version), SECOND.cidr(version), SERVICE_RANGE[version])
+            inside = (*(subnet.cidr(version) for subnet in SUBNETS), SERVICE_RANGE[version])
             self[OUTSIDE].ip(*(f"route add {cidr} via {gateway}" for cidr in inside))
         self.wait_for_addresses(ROUTER, "routed")
         self.wait_for_addresses(BEHIND_ROUTER)

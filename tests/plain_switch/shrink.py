@@ -46,7 +46,7 @@ def _without_steps(story: Story, trial: Trial) -> Story:
 
 def _simplifications(story: Story) -> Iterator[Story]:
     plain = Story(story.cast, story.steps)
-    for name in ("policy", "drops_invalid", "is_congested", "has_bridge_netfilter"):
+    for name in ("policy", "drops_invalid", "is_congested", "has_bridge_netfilter", "mark_rules"):
         if getattr(story, name) != getattr(plain, name):
             yield replace(story, **{name: getattr(plain, name)})
     for index, step in enumerate(story.steps):

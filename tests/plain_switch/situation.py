@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.plain_switch.layout import (
+    BEHIND_ROUTER,
     BYSTANDERS,
     CONTAINERS,
     ENDS,
@@ -16,6 +17,7 @@ from tests.plain_switch.layout import (
     JOINER,
     MAIN,
     PLACES,
+    ROUTER,
     SERVED,
     VERSIONS,
     Kind,
@@ -24,6 +26,9 @@ from tests.plain_switch.layout import (
     Via,
 )
 from tests.plain_switch.steps import (
+    EVERYBODY,
+    LINK_LOCAL,
+    UNSPECIFIED,
     Announce,
     BusyCall,
     ChangeMac,
@@ -40,8 +45,10 @@ from tests.plain_switch.steps import (
     MoveGuest,
     Multicast,
     Ping,
+    Policy,
     Push,
     Reattach,
+    Renumber,
     Request,
     SetOffloads,
     SetPolicy,
@@ -90,7 +97,7 @@ class Situation:
                     del self.silent_moves[step.guest]
             case Announce():
                 del self.silent_moves[step.guest]
-            case Reattach():
+            case Reattach() | Renumber():
                 self._lose_interface(step.container)
             case SetPolicy():
                 self.policy = step.policy
@@ -120,6 +127,8 @@ class Situation:
                 return self.is_on_segment(step.holder)
             case Reattach():
                 return not self.guests_in(step.container)
+            case Renumber():
+                return self.is_present(step.container) and not self.has_happened(Renumber)
             case ChangeMac() | Flap():
                 # The agent would undo both in a container of `weave attach`.
                 return ENDS[step.container].kind in (Kind.CNI, Kind.DOCKER)
@@ -133,7 +142,7 @@ class Situation:
         return any(isinstance(step, kinds) for step in self.past)
 
     def is_present(self, name: str) -> bool:
-        return name in self.story.cast and (ENDS[name].host != JOINER or self.has_happened(Join))
+        return name in self.story.cast and self._exists(name)
 
     def is_on_segment(self, name: str) -> bool:
         return self.is_present(name) and ENDS[name].kind != Kind.EXTERNAL
@@ -167,14 +176,28 @@ class Situation:
         moves = ((step.guest, step.place) for step in self.past[:index] if isinstance(step, MoveGuest))
         return {guest: PLACES[place] for guest, place in (*self.story.places, *moves)}
 
+    def policy_before(self, index: int) -> Policy | None:
+        """Return the policy that was in force before a past step."""
+        later = [step.policy for step in self.past[:index] if isinstance(step, SetPolicy)]
+        return later[-1] if later else self.story.policy
+
     def host_of(self, name: str) -> str:
         """Return the host at which an end or a bystander is connected to the segment."""
         if name in BYSTANDERS:
             return BYSTANDERS[name]
         return self.places[name].host if name in self.places else ENDS[name].host or ENDS[name].gateway
 
+    def forwarder_of(self, name: str) -> str:
+        """Return the container that an end is behind; empty if there is none."""
+        if name == BEHIND_ROUTER:
+            return ROUTER
+        return self.places[name].container if name in self.places else ""
+
     def guests_in(self, container: str) -> list[str]:
         return [guest for guest, place in self.places.items() if place.container == container]
+
+    def _exists(self, name: str) -> bool:
+        return self.story.setup.has_end(name) and (ENDS[name].host != JOINER or self.has_happened(Join))
 
     def _lose_interface(self, name: str) -> None:
         if self.holder == name:
@@ -198,6 +221,10 @@ class Situation:
         return step.target in (EXPORTS if step.via == Via.EXPORT else SERVED) and not is_external
 
     def _can_send_frame(self, step: Frame) -> bool:
+        if step.claimed_address in (UNSPECIFIED, LINK_LOCAL):
+            return self.is_on_segment(step.source) and step.target == EVERYBODY
+        if step.claimed_address and not self._exists(step.claimed_address):
+            return False
         versions = ENDS[step.claimed_address or step.source].versions
         if step.content == Content.IPV6 and versions != VERSIONS:
             return False

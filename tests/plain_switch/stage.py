@@ -25,7 +25,7 @@ from tests.plain_switch.layout import (
     service_address,
 )
 from tests.plain_switch.network import Network
-from tests.plain_switch.steps import Request
+from tests.plain_switch.steps import MarkRules, Request
 from tests.plain_switch.taps import Taps
 
 FAMILY = {4: socket.AF_INET, 6: socket.AF_INET6}
@@ -94,6 +94,7 @@ class Stage:
         """The containers that were attached with another MAC address than the original one."""
         self.segmenting: list[str] = []
         self.drops_invalid = self.is_congested = False
+        self.mark_rules: MarkRules | None = None
         network.cleanup.callback(self.close_sockets)
 
     @property
@@ -110,11 +111,13 @@ class Stage:
     def destination(self, request: Request, port: Port) -> tuple[str, int]:
         """Return the address and port to which a client sends."""
         target, version, gateway = request.target, request.version, ENDS[request.source].gateway
-        is_outside = request.source == OUTSIDE
-        host_address = UNDERLAY.address(HOSTS[gateway], version) if is_outside else address_of(gateway, version)
+        if request.source == OUTSIDE:
+            host_address = UNDERLAY.address(HOSTS[gateway], version)
+        else:
+            host_address = address_of(gateway, version, seen_from=request.source)
         match request.via:
             case Via.DIRECT:
-                return address_of(target, version, seen_from=request.source), self.port_number(port)
+                return self.network.address_of(target, version, seen_from=request.source), self.port_number(port)
             case Via.CLUSTER_IP:
                 return cluster_service(target, version).address, kube_proxy_rules.PORT
             case Via.NODE_PORT:

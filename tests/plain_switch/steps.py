@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from tests.plain_switch.layout import Port, Via
+from tests.plain_switch.layout import CONTAINERS, FORWARDERS, INNER_CONTAINERS, RENUMBERED, Port, Via
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +119,8 @@ class Content(StrEnum):
 
 EVERYBODY, NEIGHBOUR_SWITCH = "everybody", "neighbour-switch"
 """Targets of a frame that are no ends: the broadcast address, and the group address of spanning tree."""
+UNSPECIFIED, LINK_LOCAL = "unspecified", "link-local"
+"""Source addresses of a broadcast that belong to no end. DHCP clients use the first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,9 +131,9 @@ class Frame(Traffic):
     target: str
     content: Content = Content.UNKNOWN
     claimed_address: str = ""
-    """The end whose IP address it is sent from, if not the source's."""
+    """The end whose IP address it is sent from, if not the source's; or `UNSPECIFIED` or `LINK_LOCAL`."""
     claimed_mac: str = ""
-    """The same for the MAC address."""
+    """The end whose MAC address it is sent from, if not the source's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +190,13 @@ class Reattach(Event):
 
 
 @dataclass(frozen=True, slots=True)
+class Renumber(Event):
+    """A running container is disconnected, and connected again with another IP address."""
+
+    container: str = RENUMBERED
+
+
+@dataclass(frozen=True, slots=True)
 class FlushNeighbours(Event):
     end: str
 
@@ -229,12 +238,17 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """A network policy that selects all containers. A direction with None is not restricted."""
+    """A network policy for the containers. A direction with None is not restricted."""
 
     ingress: tuple[Rule, ...] | None = None
     egress: tuple[Rule, ...] | None = None
     denied: tuple[str, ...] = ()
     """The ends to which a cluster-wide policy denies egress."""
+    has_forwarders: bool = False
+    """Whether the `FORWARDERS` may forward packets. The policy then selects only the other containers."""
+
+    def selects(self, name: str) -> bool:
+        return name in CONTAINERS and not (self.has_forwarders and name in FORWARDERS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,7 +300,7 @@ def changed_end(step: Step) -> str:
     match step:
         case MoveGuest():
             return step.guest
-        case ChangeMac() | Flap() | Reattach():
+        case ChangeMac() | Flap() | Reattach() | Renumber():
             return step.container
         case MoveAddress():
             return step.holder
@@ -302,6 +316,25 @@ class Setup:
     has_second_addresses: bool = False
     """Whether the exposed hosts are dialled at an address that is not the first on their interface."""
     underlay_version: int = 4
+    serves_inner_subnet: bool = False
+    """Whether the exposed hosts are also in the subnet `INNER`, and export a port of it."""
+
+    def has_end(self, name: str) -> bool:
+        """Return whether an end can be more than a bystander."""
+        return self.serves_inner_subnet or name not in INNER_CONTAINERS
+
+
+class MarkRules(StrEnum):
+    """What another program on the gateway of the outside does with packet marks."""
+
+    SAVE = "save-marks"
+    """It saves and restores the whole mark, and routes replies by it, as on a host with two uplinks."""
+    SAVE_MASKED = "save-masked-marks"
+    """The same with only its own bits, as the manual advises."""
+    COMPARE = "compare-marks"
+    """It marks the packets that it admits, and drops those whose mark differs in later chains."""
+    MASQUERADE = "masquerade-by-mark"
+    """It marks what it forwards, and masquerades all packets with that mark, as Tailscale does."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,6 +353,7 @@ class Story:
     """Whether weavenet's hosts have `br_netfilter`. The twin's always do, because its NAT depends on it."""
     is_congested: bool = False
     """Whether the network between the hosts marks the packets that allow it with ECN's CE."""
+    mark_rules: MarkRules | None = None
     has_bystanders: bool = True
     """Whether the frames that bystanders overhear are compared."""
     setup: Setup = Setup()

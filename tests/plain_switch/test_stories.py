@@ -16,7 +16,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
 
-SEEDS = (*range(10), *range(60, 70), *range(141, 151), *range(180, 185))
+SEEDS = (*range(10), *range(81, 91), *range(120, 125), *range(180, 190))
 """From four eras. They need few changes, and partly the same hosts as the stored stories, which saves most time."""
 STORIES = {
     **{path.stem: story_file.loads(path.read_text()) for path in Path(__file__).with_name("stories").glob("*.json")},

@@ -14,19 +14,20 @@ from tests.plain_switch.layout import (
     HOSTS,
     INTERFACE,
     JOINER,
-    KEEPS_CLIENTS,
+    KEEP_CLIENTS,
     LAN_BRIDGE,
     LAN_HOST,
     OUTSIDE,
     PORTS,
+    RENUMBERED,
     UNDERLAY,
+    VERSIONS,
     Port,
     address_of,
-    cidrs_of,
     original_mac,
 )
 from tests.plain_switch.network import FORWARDING, SWITCH, Network, bridge_netfilter
-from tests.plain_switch.steps import Change, Join, Policy
+from tests.plain_switch.steps import Change, Join, MarkRules, Policy
 
 CORE = "core"
 """The bridge that stands for the overlay."""
@@ -62,14 +63,18 @@ class Twin(Network):
         self._connect(LAN_HOST, twin_rules.LAN_PORT, LAN_BRIDGE)
         for host in EXPOSED:
             self[host].sysctl(FORWARDING)
-            self[host].ip(*(f"addr add {cidr} dev {BRIDGE}" for cidr in cidrs_of(host)))
-            self[host].nft(twin_rules.gateway_tables())
-        self[KEEPS_CLIENTS].ip(f"rule add to {UNDERLAY.cidr(4)} sport {PORTS[Port.SERVER][0]} table {REPLY_TABLE}")
+            # Linux sends ARP requests from the first address whose subnet has the target, so the narrowest goes first.
+            self[host].ip(*(f"addr add {cidr} dev {BRIDGE}" for cidr in reversed(self.cidrs_of(host))))
+            self[host].nft(twin_rules.gateway_tables(host))
+        for name in KEEP_CLIENTS:
+            self[name].ip(f"rule add to {UNDERLAY.cidr(4)} sport {PORTS[Port.SERVER][0]} table {REPLY_TABLE}")
 
     def configure(self, name: str) -> None:
         super().configure(name)
-        if name == KEEPS_CLIENTS:
-            self[name].ip(f"route replace default via {address_of(ENDS[OUTSIDE].gateway, 4)} table {REPLY_TABLE}")
+        if name in KEEP_CLIENTS:
+            self[name].ip(f"route replace default via {address_of(ENDS[OUTSIDE].gateway, 4, name)} table {REPLY_TABLE}")
+        if name == RENUMBERED:
+            self._write_exports()
 
     def attach(self, container: str, mac: str) -> None:
         self.add_port(ENDS[container].host, container, mac=mac)
@@ -100,6 +105,17 @@ class Twin(Network):
 
     def set_bridge_netfilter(self, *, is_on: bool) -> None:
         """Leave it on: the twin's NAT and policies depend on it, and the manual's do not."""
+
+    def set_mark_rules(self, rules: MarkRules | None) -> None:
+        """Leave them out; see `mark_rules.py`."""
+
+    def _write_exports(self) -> None:
+        rules = "".join(
+            twin_rules.exports(version, {name: self.address_of(name, version) for name in self.exports})
+            for version in VERSIONS
+        )
+        for host in EXPOSED:
+            self[host].nft(rules)
 
     def _start_host(self, host: str) -> None:
         self[host].sysctl(HOST_SYSCTLS)

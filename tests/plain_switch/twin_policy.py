@@ -11,7 +11,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tests.plain_switch.host_rules import IP
-from tests.plain_switch.layout import ENDS, EXPOSED, PORTS, VERSIONS, address_of, addresses_of, containers_on
+from tests.plain_switch.layout import (
+    CONTAINERS,
+    ENDS,
+    EXPOSED,
+    PORTS,
+    VERSIONS,
+    address_of,
+    addresses_of,
+    containers_on,
+)
 from tests.plain_switch.policy_rules import blocks_of
 from tests.plain_switch.steps import Policy, Rule
 from tests.plain_switch.twin_rules import ADDRESS_FIELDS, IS_GROUP, SEEN_AS_HOST, braces, lines
@@ -68,7 +77,7 @@ def _opener_chains(host: str, policy: Policy, version: int, opener: Opener) -> s
     ip, name = IP[version], opener.direction
     client, server = f"ct {name} {ip} saddr", f"ct {opener.opposite} {ip} saddr"
     port = f"ct {opener.opposite} proto-src"
-    own = [address for container in containers_on(host) for address in addresses_of(container, version)]
+    own = [address for container in _selected(host, policy) for address in addresses_of(container, version)]
     allow, to_ingress = f"goto allow-{name}", f"goto ingress-{name}"
 
     egress = [f"{client} {address} {server} {address} {allow}" for address in own]
@@ -94,9 +103,11 @@ def _opener_chains(host: str, policy: Policy, version: int, opener: Opener) -> s
 
 def _bridge_table(host: str, policy: Policy) -> str:
     """Return anti-spoofing, the ban on frames that a policy cannot judge, and the rules for groups."""
-    ports = braces(f'"to-{name}"' for name in containers_on(host))
+    ports = braces(f'"to-{name}"' for name in _selected(host, policy))
     unreadable = "ether type != { ip, ip6, arp } drop"
-    spoofed = (f'iifname "to-{name}" {match} drop' for name in containers_on(host) for match in _foreign_sources(name))
+    spoofed = (
+        f'iifname "to-{name}" {match} drop' for name in containers_on(host) for match in _foreign_sources(name, policy)
+    )
     to_group = f"{IS_GROUP} meta l4proto udp"
     return f"""
 table bridge admission {{
@@ -120,16 +131,25 @@ table bridge admission {{
 """
 
 
+def _selected(host: str, policy: Policy) -> list[str]:
+    return [name for name in containers_on(host) if policy.selects(name)]
+
+
 def _group_rules(rules: tuple[Rule, ...] | None, side: str) -> Iterator[str]:
     for version in VERSIONS:
         yield from (f"{match} return" for match in _matches(rules, version, f"{IP[version]} {side}", "th dport"))
     yield "drop"
 
 
-def _foreign_sources(container: str) -> Iterator[str]:
+def _foreign_sources(container: str, policy: Policy) -> Iterator[str]:
+    """A container may use only its own addresses. A forwarder may use all but those of other containers and hosts."""
     for version, source, _ in ADDRESS_FIELDS:
-        own = addresses_of(container, version) if version in ENDS[container].versions else ()
-        yield f"{source} != {braces((*own, UNSPECIFIED[version]))}"
+        if policy.selects(container):
+            own = addresses_of(container, version) if version in ENDS[container].versions else ()
+            yield f"{source} != {braces((*own, UNSPECIFIED[version]))}"
+        else:
+            others = (name for name in (*CONTAINERS, *EXPOSED) if name != container)
+            yield f"{source} {braces(address for name in others for address in addresses_of(name, version))}"
 
 
 def _matches(rules: tuple[Rule, ...] | None, version: int, peer: str, port: str) -> Iterator[str]:

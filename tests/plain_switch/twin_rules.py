@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable, Iterator
+from itertools import product
 
 from tests.plain_switch.host_rules import IP, server_socket
 from tests.plain_switch.layout import (
@@ -17,15 +18,22 @@ from tests.plain_switch.layout import (
     EXPORTS,
     FOUNDERS,
     GUESTS,
-    KEEPS_CLIENTS,
+    HOSTS,
+    INNER,
+    KEEP_CLIENTS,
     MAIN,
+    OUTSIDE,
+    ROUTED,
+    ROUTER,
     SECOND,
     SERVED,
+    SUBNETS,
     UNDERLAY_INTERFACE,
     VERSIONS,
     Kind,
-    address_of,
+    addresses_of,
     containers_on,
+    exported_versions,
     original_mac,
 )
 
@@ -38,6 +46,10 @@ RESERVED_MACS = (*FOUNDERS, *(name for name in CONTAINERS if ENDS[name].kind == 
 """The hosts, and the containers that are never attached with another MAC address. Stories claim no other one."""
 ADDRESS_FIELDS = ((4, "ip saddr", "ip daddr"), (6, "ip6 saddr", "ip6 daddr"), (4, "arp saddr ip", "arp daddr ip"))
 IS_GROUP = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00"
+_KEPT_PORTS = ", ".join(str(EXPORTS[name]) for name in KEEP_CLIENTS)
+IS_FOR_KEPT_EXPORT = f"ct status dnat meta l4proto {{ tcp, udp }} ct original proto-dst {{ {_KEPT_PORTS} }}"
+UNCONFIGURED = {4: ("0.0.0.0", "169.254.0.0/16"), 6: ("::", "fe80::/10")}
+"""The source addresses of DHCP and of link-local traffic."""
 
 
 def braces(items: Iterable[object]) -> str:
@@ -73,31 +85,42 @@ table bridge switch {{
   }}
   chain postrouting {{ type filter hook postrouting priority 400
     icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+    {lines(f"{match} accept" for name in local for match in _awaits_source_nat(name))}
     {lines(f'oifname "to-{name}" {rule} drop' for name in local for rule in _may_not_receive(name))}
   }}
 }}
 """
 
 
-def gateway_tables() -> str:
-    """Return the tables of an exposed host."""
-    return "".join(_gateway_table(version) for version in VERSIONS)
+def gateway_tables(host: str) -> str:
+    """Return the tables of an exposed host, without any exports."""
+    return "".join(_gateway_table(host, version) for version in VERSIONS)
 
 
-def _gateway_table(version: int) -> str:
-    ip, inside = IP[version], MAIN.cidr(version)
-    own_pairs = braces(f"{address_of(name, version)} . {address_of(name, version)}" for name in SERVED)
-    exports = lines(
-        f"meta l4proto {{ tcp, udp }} th dport {port} dnat to {server_socket(address_of(name, version))}"
-        for name, port in EXPORTS.items()
-        if version == 4 or name != KEEPS_CLIENTS
-    )
-    mark_seen_as_host, kept_port = f"ct mark set ct mark | {SEEN_AS_HOST}", EXPORTS[KEEPS_CLIENTS]
+def exports(version: int, addresses: dict[str, str]) -> str:
+    """Return input for `nft -f` that replaces the exports of a host, given the address of each target."""
+    chain = f"{IP[version]} gateway exports"
+    commands = [f"flush chain {chain}"]
+    for name, address in addresses.items():
+        match = f"meta l4proto {{ tcp, udp }} th dport {EXPORTS[name]}"
+        if name == OUTSIDE:
+            # An import exists only in the default subnet.
+            match += f" {IP[version]} daddr != {INNER.cidr(version)}"
+        if version in exported_versions(name):
+            commands.append(f"add rule {chain} {match} dnat to {server_socket(address)}")
+    return f"{lines(commands)}\n"
+
+
+def _gateway_table(host: str, version: int) -> str:
+    """A masqueraded client gets the host's address in the narrowest subnet of its server."""
+    ip, main, inner = IP[version], MAIN.cidr(version), INNER.cidr(version)
+    inside = braces(_merged((main, inner)))
+    servers = dict.fromkeys(address for name in (*SERVED, *EXPORTS) for address in addresses_of(name, version))
+    own_pairs = braces(f"{address} . {address}" for address in servers)
+    mark_seen_as_host = f"ct mark set ct mark | {SEEN_AS_HOST}"
     return f"""
 table {ip} gateway {{
-  chain exports {{
-    {exports}
-  }}
+  chain exports {{ }}
   chain prerouting {{ type nat hook prerouting priority -110
     fib daddr type local jump exports
   }}
@@ -108,15 +131,21 @@ table {ip} gateway {{
   chain forward {{ type filter hook forward priority -10
     iifname "{UNDERLAY_INTERFACE}" oifname "{BRIDGE}" ct direction original {ip} daddr != {inside} drop
     ct direction reply accept
-    iifname "{UNDERLAY_INTERFACE}" ct status dnat meta l4proto {{ tcp, udp }} ct original proto-dst {kept_port} accept
+    iifname "{UNDERLAY_INTERFACE}" {IS_FOR_KEPT_EXPORT} accept
     meta mark & {PASSING} != 0 accept
     {ip} daddr != {inside} accept
     {ip} saddr != {inside} {mark_seen_as_host}
     ct status dnat meta mark & {FROM_CONTAINER} == 0 {mark_seen_as_host}
   }}
+  chain hide-client {{
+    {ip} daddr {inner} snat to {INNER.address(HOSTS[host], version)}
+    masquerade
+  }}
   chain postrouting {{ type nat hook postrouting priority 90
-    ct mark & {SEEN_AS_HOST} != 0 masquerade
-    ct status dnat {ip} saddr . {ip} daddr {own_pairs} masquerade
+    ct mark & {SEEN_AS_HOST} != 0 goto hide-client
+    ct status dnat {ip} saddr . {ip} daddr {own_pairs} goto hide-client
+    ct status dnat {ip} saddr {main} {ip} saddr != {inner} {ip} daddr {inner} goto hide-client
+    ct status dnat {ip} saddr {inner} {ip} daddr != {inner} goto hide-client
     {ip} saddr {inside} oifname != "{BRIDGE}" masquerade
   }}
 }}
@@ -125,9 +154,8 @@ table {ip} gateway {{
 
 def _may_not_send(container: str) -> Iterator[str]:
     yield f"ether saddr {braces(original_mac(name) for name in RESERVED_MACS if name != container)}"
-    for version, source, destination in ADDRESS_FIELDS:
-        for cidr in _other_subnets(container, version):
-            yield from (f"{source} {cidr}", f"{destination} {cidr}")
+    for version, *fields in ADDRESS_FIELDS:
+        yield from (_in_other_subnet(container, version, field) for field in fields)
     yield from map(_solicits, _other_subnets(container, 6))
     yield from _outside_own_subnets(container)
 
@@ -139,13 +167,32 @@ def _solicits(cidr: str) -> str:
     return f"icmpv6 type nd-neighbor-solicit @th,64,{subnet.prefixlen} {prefix:#x}"
 
 
+def _awaits_source_nat(container: str) -> Iterator[str]:
+    """Match translated packets for a container in an exposed subnet. `br_netfilter` changes their source only later."""
+    subnets = [subnet for subnet in ENDS[container].subnets if subnet != SECOND]
+    if container == ROUTER:
+        subnets.append(ROUTED)
+    for subnet, version in product(subnets, VERSIONS):
+        yield f'oifname "to-{container}" meta mark & {TRANSLATED} != 0 {IP[version]} daddr {subnet.cidr(version)}'
+
+
 def _may_not_receive(container: str) -> Iterator[str]:
-    for version, source, _ in ADDRESS_FIELDS:
-        yield from (f"{source} {cidr}" for cidr in _other_subnets(container, version))
+    yield from (_in_other_subnet(container, version, source) for version, source, _ in ADDRESS_FIELDS)
     for version in VERSIONS:
-        own = _own_subnets(container, version)
-        yield f"{IS_GROUP} {IP[version]} saddr != {braces(own)}" if own else f"{IS_GROUP} ether type {IP[version]}"
+        senders = (*_own_subnets(container, version), *UNCONFIGURED[version])
+        yield f"{IS_GROUP} {IP[version]} saddr != {braces(senders)}"
     yield from _outside_own_subnets(container)
+
+
+def _in_other_subnet(container: str, version: int, field: str) -> str:
+    """Isolation goes by address, so an address in one of the container's subnets is never foreign."""
+    not_own = (f"{field} != {cidr}" for cidr in _own_subnets(container, version))
+    return " ".join((*not_own, f"{field} {braces(_merged(_other_subnets(container, version)))}"))
+
+
+def _merged(cidrs: Iterable[str]) -> Iterator[str]:
+    """Leave out the CIDRs inside others, which nftables refuses in a set."""
+    return map(str, ipaddress.collapse_addresses(map(ipaddress.ip_network, cidrs)))
 
 
 def _outside_own_subnets(container: str) -> Iterator[str]:
@@ -161,5 +208,5 @@ def _own_subnets(container: str, version: int) -> list[str]:
 
 
 def _other_subnets(container: str, version: int) -> list[str]:
-    cidrs = (subnet.cidr(version) for subnet in (MAIN, SECOND))
+    cidrs = (subnet.cidr(version) for subnet in SUBNETS)
     return [cidr for cidr in cidrs if cidr not in _own_subnets(container, version)]

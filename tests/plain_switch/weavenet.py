@@ -12,35 +12,38 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from tests.plain_switch import policy_rules
+from tests.plain_switch import mark_rules, policy_rules
 from tests.plain_switch.accepted import adjustments
 from tests.plain_switch.agent_host import TINY_CAPACITY, AgentHost
 from tests.plain_switch.host_rules import server_socket
 from tests.plain_switch.layout import (
+    ALLOCATION_RANGES,
     BRIDGE,
     CONTAINERS,
     ENDS,
     EXPORTS,
     EXPOSED,
+    FORWARDERS,
     HOSTS,
     INTERFACE,
     JOINER,
-    KEEPS_CLIENTS,
+    KEEP_CLIENTS,
     LAN_BRIDGE,
     LAN_HOST,
     MAIN,
     OUTSIDE,
+    RENUMBERED,
     UNDERLAY,
     UNDERLAY_INTERFACE,
     VERSIONS,
     Kind,
-    address_of,
-    cidrs_of,
+    addresses_of,
+    exported_versions,
     original_mac,
 )
 from tests.plain_switch.namespace import Namespace
 from tests.plain_switch.network import SWITCH, Network, bridge_netfilter, soon
-from tests.plain_switch.steps import BlockVxlan, Change, Join, Policy, RestartAgent, SetMtu, Setup, UseSleeve
+from tests.plain_switch.steps import BlockVxlan, Change, Join, MarkRules, Policy, RestartAgent, SetMtu, Setup, UseSleeve
 from tests.support.waiting import eventually
 
 DIALS = {"a": (), "b": ("a", "c"), "c": (), "d": ("a", "c")}
@@ -102,12 +105,12 @@ class Weavenet(Network):
         self[LAN_HOST].ip(f"link add {LAN_BRIDGE} mtu {self.mtu} up type bridge mcast_snooping 0")
         adjustments.receive_broadcasts_once(self[LAN_HOST])
         self._machines[LAN_HOST].weave("attach-bridge", LAN_BRIDGE)
-        _in_parallel(self._export, EXPORTS)
+        _in_parallel(self._export, self.exports)
         self._wait_for_exports()
 
     def configure(self, name: str) -> None:
         super().configure(name)
-        if name == KEEPS_CLIENTS:
+        if name in KEEP_CLIENTS and name in self.exports:
             # A link that goes down loses its routes, and the agent restores those of return paths within a second.
             eventually(
                 lambda: self[name].ip("route show table all default").count(" via ") == len(EXPOSED), "return paths"
@@ -118,31 +121,36 @@ class Weavenet(Network):
         end, path = ENDS[container], _path_of(container)
         machine = self._machines[end.host]
         if end.kind == Kind.ATTACHED:
-            machine.weave("attach", *cidrs_of(container), "--mac", mac, path)
+            machine.weave("attach", *self.cidrs_of(container), "--mac", mac, path)
         elif end.kind == Kind.CNI:
             machine.weave("setup-cni")
             variables = {"COMMAND": "ADD", "CONTAINERID": container, "NETNS": path, "IFNAME": INTERFACE}
-            machine.call_cni_plugin({**variables, "ARGS": f"MAC={mac}"}, cidrs_of(container))
+            machine.call_cni_plugin({**variables, "ARGS": f"MAC={mac}"}, self.cidrs_of(container))
         else:
-            interface = {"Address": cidrs_of(container)[0], "MacAddress": mac}
+            interface = {"Address": self.cidrs_of(container)[0], "MacAddress": mac}
             machine.call_docker_plugin("CreateEndpoint", Interface=interface)
             device = machine.call_docker_plugin("Join", SandboxKey=path)["InterfaceName"]["SrcName"]
             self[end.host].ip(f"link set {device} netns {self[container].path}")
             self[container].ip(f"link set {device} name {INTERFACE}")
             self.raise_interface(container)
             self.wait_for_port(end.host, self.host_end_of(container))
+        if container in FORWARDERS:
+            label = f"{policy_rules.FORWARDING_LABEL}=true"
+            workload = {"container": container, "workload": container, "namespace": "default", "label": label}
+            machine.post("/workload", list(workload.items()))
 
     def detach(self, container: str) -> None:
         machine = self._machines[ENDS[container].host]
         if ENDS[container].kind == Kind.DOCKER:
             machine.call_docker_plugin("DeleteEndpoint")
         else:
-            machine.weave("detach", *cidrs_of(container), _path_of(container))
+            machine.weave("detach", *self.cidrs_of(container), _path_of(container))
 
     def apply_policy(self, policy: Policy | None) -> None:
         machine, wanted = self._machines["b"], policy_rules.documents(policy)
-        if wanted:
-            machine.post("/policies", [("document", json.dumps(document)) for document in wanted.values()])
+        if policy is not None:
+            documents = (policy_rules.namespace(policy), *wanted.values())
+            machine.post("/policies", [("document", json.dumps(document)) for document in documents])
         if obsolete := [name for name in policy_rules.documents(self.policy) if name not in wanted]:
             machine.post("/policies/remove", [("name", name) for name in obsolete])
         specs = [document["spec"] for document in wanted.values()]
@@ -173,6 +181,9 @@ class Weavenet(Network):
         for host in HOSTS:
             self[host].sysctl(bridge_netfilter(is_on=is_on))
 
+    def set_mark_rules(self, rules: MarkRules | None) -> None:
+        self[ENDS[OUTSIDE].gateway].nft(mark_rules.tables(rules))
+
     def wait_for_enforcement(self) -> None:
         """Wait until the hosts report that all of them enforce the policy, which takes seconds."""
         machine = self._machines["b"]
@@ -193,7 +204,8 @@ class Weavenet(Network):
             "launch",
             *("--name", original_mac(host), "--nickname", host, "--no-dns", "--no-discovery", "--proxy=false"),
             f"--plugin={'true' if host == 'b' else 'false'}",
-            *("--ipalloc-range", ",".join(MAIN.cidr(version) for version in VERSIONS)),
+            *("--ipalloc-range", ",".join(ALLOCATION_RANGES)),
+            *("--ipalloc-default-subnet", ",".join(MAIN.cidr(version) for version in VERSIONS)),
             *("--ipalloc-init", f"seed={original_mac('a')}"),
             *(("--password", PASSWORD, "--no-fastdp") if self.setup.is_encrypted else ()),
             *peers,
@@ -201,16 +213,16 @@ class Weavenet(Network):
 
     def _populate(self, host: str) -> None:
         if host in EXPOSED:
-            self._machines[host].weave("expose", *cidrs_of(host))
+            self._machines[host].weave("expose", *self.cidrs_of(host))
         else:
             adjustments.track_tcp_liberally(self[host])
         self.attach_containers(host)
 
     def _export(self, name: str) -> None:
-        targets = [server_socket(address_of(name, version)) for version in VERSIONS]
+        targets = [server_socket(it) for version in exported_versions(name) for it in addresses_of(name, version)]
         common = ("--check", "none", *(f"--on={host}" for host in EXPOSED))
-        if name == KEEPS_CLIENTS:
-            targets, common = targets[:1], (*common, "--keep-client-address")
+        if name in KEEP_CLIENTS:
+            common = (*common, "--keep-client-address")
         for protocol, suffix in PROTOCOLS.items():
             service, own_port = f"{name}-{protocol}", f"{EXPORTS[name]}{suffix}"
             if name == OUTSIDE:
@@ -224,10 +236,13 @@ class Weavenet(Network):
             eventually(lambda host=host: self._serves_exports(host), f"the exports on {host}")
 
     def _serves_exports(self, host: str) -> bool:
+        healthy = [line for line in self._machines[host].get("/status/services").splitlines() if ": healthy" in line]
         # An import has an endpoint on each host that serves it.
-        endpoints = sum(len(EXPOSED) if name == OUTSIDE else 1 for name in EXPORTS) * len(VERSIONS) * len(PROTOCOLS)
-        # The export that keeps its clients' addresses has no IPv6 endpoints.
-        return self._machines[host].get("/status/services").count(": healthy") == endpoints - len(PROTOCOLS)
+        endpoints = sum(
+            len(exported_versions(name)) * (len(EXPOSED) if name == OUTSIDE else 1) for name in self.exports
+        )
+        current = [line for line in healthy if server_socket(self.address_of(RENUMBERED, 4)) in line]
+        return len(healthy) == endpoints * len(PROTOCOLS) and len(current) == len(PROTOCOLS)
 
     def _wait_for_policies(self, host: str, specs: list[object]) -> None:
         def has_policies() -> bool:

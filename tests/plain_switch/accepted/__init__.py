@@ -16,7 +16,6 @@ from __future__ import annotations
 from tests.plain_switch.accepted import artefacts, faults, limits, policy_limits
 from tests.plain_switch.accepted.disruptions import has_outlived_twin
 from tests.plain_switch.accepted.flooding_limits import OVERHEARD, Copy
-from tests.plain_switch.accepted.limits import CORRECTIONS
 from tests.plain_switch.layout import ENDS
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
@@ -25,6 +24,7 @@ from tests.plain_switch.steps import Step, Traffic
 __all__ = ["Copy", "corrected", "has_outlived_twin", "is_playable", "may_overhear"]
 
 AVOIDED = (*artefacts.AVOIDED, *limits.AVOIDED, *policy_limits.AVOIDED, *faults.AVOIDED)
+CORRECTIONS = (*limits.CORRECTIONS, *faults.CORRECTIONS)
 
 
 def is_playable(situation: Situation, step: Step) -> bool:

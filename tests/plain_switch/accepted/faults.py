@@ -2,26 +2,116 @@
 
 from __future__ import annotations
 
-from tests.plain_switch.layout import EXPOSED, Via
+from collections.abc import Iterator
+
+from tests.plain_switch.accepted.policy_limits import may_be_denied
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, INNER_CONTAINERS, KEEP_CLIENTS, MAIN, OUTSIDE, Via
+from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import Datagram, SetPolicy, Step
+from tests.plain_switch.steps import LINK_LOCAL, Content, Datagram, Frame, Request, Step, Traffic
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
     """The programs drop a call of a service only after conntrack has recorded it, unlike a rule in `forward`.
 
-    The endpoint's own datagrams between the same ports then count as replies, if they pass that conntrack: from a plain
-    port to the client, or to the host that has masqueraded the client.
+    A guest on a plain port can then reply to a container whose call was denied.
     """
-    has_policy = situation.story.policy is not None or situation.has_happened(SetPolicy)
-    if not has_policy or not isinstance(step, Datagram):
+    if not isinstance(step, Datagram) or step.target not in CONTAINERS:
         return False
-    calls = (past for past in situation.past if isinstance(past, Datagram) and past.via != Via.DIRECT)
-    return any(
-        (call.target, call.port, call.source_port) == (step.source, step.source_port, step.port)
-        and (step.target == call.source if step.source in situation.places else step.target in EXPOSED)
-        for call in calls
-    )
+    place = situation.place_of(step.source)
+    is_from_plain_port = place is not None and not place.container
+    return is_from_plain_port and step.target in _denied_clients(situation, step)
 
 
-AVOIDED = (conntrack_remembers_denied_datagrams,)
+def denied_datagrams_take_a_port_of_the_host(
+    situation: Situation, step: Traffic, expected: Observation, seen: Observation
+) -> Observation:
+    """What a server sends to the port with which its host has masqueraded a denied call reaches nobody."""
+    if not isinstance(step, Datagram) or seen.sightings:
+        return expected
+    gateways = [ENDS[client].gateway for client in _denied_clients(situation, step)]
+    return Observation() if step.target in gateways else expected
+
+
+def _denied_clients(situation: Situation, step: Datagram) -> Iterator[str]:
+    """Yield the clients of translated calls that a policy may have denied, and whose ports a step uses in reverse."""
+    for at, call in enumerate(situation.past):
+        if not isinstance(call, Datagram) or (call.via == Via.DIRECT and call.source != OUTSIDE):
+            continue
+        if _has_reply_ports(situation, step, call) and may_be_denied(situation.policy_before(at), call):
+            yield call.source
+
+
+def _has_reply_ports(situation: Situation, step: Datagram, call: Datagram) -> bool:
+    is_from_server = step.source == situation.end_at(call.target) and step.version == call.version
+    return is_from_server and (step.source_port, step.port) == (call.port, call.source_port)
+
+
+def forwarded_calls_count_as_the_forwarders(situation: Situation, step: Step) -> bool:
+    """When a forwarded packet passes the stack of its forwarder's host, policies there see the forwarder's address."""
+    if situation.policy is None or situation.policy.ingress is None:
+        return False
+    for call in _calls_of(situation, step):
+        if call.via == Via.DIRECT or not situation.policy.selects(call.target):
+            continue
+        forwarder = situation.forwarder_of(call.source)
+        if forwarder and ENDS[forwarder].host == ENDS[call.source].gateway == ENDS[call.target].host:
+            return True
+    return False
+
+
+def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: Step) -> bool:
+    """Under a policy, packets to an address behind a container pass the bridge, and those from it do not.
+
+    With `br_netfilter`, conntrack then finds TCP segments and ICMP messages `invalid`.
+    """
+    if situation.policy is None or not situation.story.drops_invalid or isinstance(step, Frame):
+        return False
+    ends = situation.ends_of(step)
+    is_floating_forwarded = FLOATING in ends and situation.holder in CONTAINERS
+    return is_floating_forwarded or any(map(situation.forwarder_of, ends))
+
+
+def hosts_resolve_inner_addresses_from_the_outer_subnet(situation: Situation, step: Step) -> bool:
+    """For a packet that still has its client's address, Linux sends the ARP request from the bridge's first address.
+
+    That is so with `--keep-client-address`, and if `br_netfilter` translates the packet. Isolation drops the request.
+    """
+    for call in _calls_of(situation, step):
+        if (call.via, call.version) != (Via.EXPORT, 4) or call.target not in INNER_CONTAINERS:
+            continue
+        keeps_client = call.source == OUTSIDE and call.target in KEEP_CLIENTS
+        place = situation.place_of(call.source)
+        is_on_plain_port = place is not None and not place.container and place.host == ENDS[call.source].gateway
+        if keeps_client or (is_on_plain_port and situation.story.has_bridge_netfilter):
+            return True
+    return False
+
+
+def inner_clients_get_no_replies_from_the_outer_subnet(situation: Situation, step: Step) -> bool:
+    """A host does not masquerade its own container if that has an address inside the server's subnet."""
+    if not isinstance(step, Request) or (step.via, step.version) != (Via.EXPORT, 4):
+        return False
+    is_local = ENDS[step.source].host == ENDS[step.source].gateway
+    return is_local and step.source in INNER_CONTAINERS and MAIN in ENDS[step.target].subnets
+
+
+def ipv4_link_local_broadcasts_are_dropped(situation: Situation, step: Step) -> bool:
+    """Subnet isolation knows only IPv6's link-local addresses, so containers get no broadcast from `169.254.0.0/16`."""
+    return isinstance(step, Frame) and (step.claimed_address, step.content) == (LINK_LOCAL, Content.IPV4)
+
+
+def _calls_of(situation: Situation, step: Step) -> list[Request]:
+    """Return the requests that a step makes or continues."""
+    return [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
+
+
+AVOIDED = (
+    conntrack_remembers_denied_datagrams,
+    forwarded_calls_count_as_the_forwarders,
+    conntrack_sees_half_of_a_forwarded_connection,
+    hosts_resolve_inner_addresses_from_the_outer_subnet,
+    inner_clients_get_no_replies_from_the_outer_subnet,
+    ipv4_link_local_broadcasts_are_dropped,
+)
+CORRECTIONS = (denied_datagrams_take_a_port_of_the_host,)

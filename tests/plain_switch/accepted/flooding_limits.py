@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, Link, Via, bystander_of
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, FORWARDERS, ROUTER, Link, Via, bystander_of
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import Request
 
@@ -57,6 +57,15 @@ def bridges_flood_hairpin_frames(situation: Situation, copy: Copy) -> bool:
     return sender == receiver and sender in CONTAINERS and copy.bystander == bystander_of(ENDS[sender].host)
 
 
+def bridges_flood_for_forwarders(situation: Situation, copy: Copy) -> bool:
+    """Under a policy, a packet for an address behind a container passes the bridge, which may have to flood it."""
+    container = situation.forwarder_of(copy.receiver) or copy.receiver
+    has_foreign_address = copy.receiver in (*situation.places, situation.holder, ROUTER)
+    if situation.policy is None or container not in FORWARDERS or not has_foreign_address:
+        return False
+    return copy.bystander == bystander_of(ENDS[container].host)
+
+
 def bridges_never_learn_their_macvlans(situation: Situation, copy: Copy) -> bool:
     """Both networks flood such a guest's frames on its host, unless the bridge still knows its previous place.
 
@@ -71,5 +80,6 @@ OVERHEARD = (
     routed_packets_hide_their_sender,
     bridges_flood_for_plain_ports,
     bridges_flood_hairpin_frames,
+    bridges_flood_for_forwarders,
     bridges_never_learn_their_macvlans,
 )

@@ -21,6 +21,7 @@ from tests.plain_switch.steps import (
     Flap,
     FlushConntrack,
     Frame,
+    MarkRules,
     MoveGuest,
     Ping,
     Push,
@@ -280,6 +281,11 @@ AVOIDED = (
 def sleeve_ignores_congestion(era: Era) -> bool:
     """The sleeve's packets are not ECN-capable, so a congested underlay cannot mark the packets inside them."""
     return era.setup.is_encrypted or any(isinstance(change, BlockVxlan | UseSleeve) for change in era.changes)
+
+
+def overwrites_the_policys_marks(rules: MarkRules) -> bool:
+    """A rule that restores the whole mark clears the bits that egress policies need. `weave doctor` reports it."""
+    return rules == MarkRules.SAVE
 
 
 # -- Corrections of what the twin saw --------------------------------------------------------------------------------

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.plain_switch.layout import CONTAINERS, ENDS, OUTSIDE, Port, Via
+from collections.abc import Iterator
+
+from tests.plain_switch.layout import CONTAINERS, ENDS, INNER_CONTAINERS, OUTSIDE, Port, Via
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (
     Close,
@@ -42,47 +44,85 @@ def policies_take_the_next_speaker_for_the_client(situation: Situation, step: St
 
 
 def replies_through_conntrack_outlive_their_policy(situation: Situation, step: Step) -> bool:
-    """A new policy stops such a connection's requests. The programs allow what the host's conntrack calls a reply."""
-    last_policy = max((at for at, past in enumerate(situation.past) if isinstance(past, SetPolicy)), default=0)
-    older = [past for past in situation.past[:last_policy] if isinstance(past, Datagram | Connect)]
+    """A new policy stops a connection's requests, but a container still receives what conntrack calls replies.
+
+    That matters if the server is no container, or if the host has masqueraded the client.
+    """
+    return any(_has_unchecked_replies(situation, request) for request in _newly_denied(situation, step))
+
+
+def ingress_rules_let_a_server_finish(situation: Situation, step: Step) -> bool:
+    """Without an egress policy, a container's packets for its host's stack are never dropped as replies.
+
+    So a TCP server's segments still reach a masqueraded client that is now denied, whose acknowledgements are dropped.
+    """
+    if situation.policy is None or situation.policy.egress is not None:
+        return False
     return any(
-        _is_lone_reply(situation, step, it) and _passes_conntrack(situation, it) and _may_be_denied(situation, it)
-        for it in older
+        isinstance(call, Connect) and _is_masqueraded(call) and ENDS[call.target].host == ENDS[call.source].gateway
+        for call in _newly_denied(situation, step)
+        if call.target in CONTAINERS
     )
 
 
-def _may_be_denied(situation: Situation, request: Request) -> bool:
-    """Return False if the policy plainly allows a request, as by a rule that names the peer and no protocol."""
-    policy, client = situation.policy or Policy(), ENDS[request.source]
-    is_local = client.host == client.gateway and request.via != Via.NODE_PORT
-    keeps_source = is_local or (request.via == Via.DIRECT and request.source != OUTSIDE)
-    may_send = _names(policy.egress, request.target) and request.target not in policy.denied
-    may_receive = _names(policy.ingress, request.source if keeps_source else client.gateway)
-    return (request.source in CONTAINERS and not may_send) or (request.target in CONTAINERS and not may_receive)
+def _newly_denied(situation: Situation, step: Step) -> Iterator[Request]:
+    """Yield the requests to which a step replies, and which a later policy may have denied."""
+    for at, request in situation.requests_of(step).items():
+        is_older = any(isinstance(past, SetPolicy) for past in situation.past[at:])
+        if is_older and _is_lone_reply(situation, step, request) and may_be_denied(situation.policy, request):
+            yield request
+
+
+def _has_unchecked_replies(situation: Situation, request: Request) -> bool:
+    if request.source not in CONTAINERS:
+        return False
+    if request.target in CONTAINERS:
+        return _is_local(request.source) and _is_masqueraded(request)
+    has_plain_port = situation.story.has_bridge_netfilter and situation.place_of(request.target) is not None
+    return request.via != Via.DIRECT or request.target == OUTSIDE or has_plain_port
+
+
+def may_be_denied(policy: Policy | None, request: Request) -> bool:
+    """Return False if a policy plainly allows a request, as by a rule that names the peer and no protocol."""
+    if policy is None:
+        return False
+    gateway, is_local = ENDS[request.source].gateway, _is_local(request.source)
+    servers = [request.target] if is_local or request.via == Via.DIRECT else [request.target, gateway, "services"]
+    may_send = all(_names(policy.egress, name) for name in servers) and request.target not in policy.denied
+    clients = [request.source, gateway] if _is_masqueraded(request) else [request.source]
+    may_receive = all(_names(policy.ingress, name) for name in clients)
+    return (policy.selects(request.source) and not may_send) or (policy.selects(request.target) and not may_receive)
+
+
+def _is_local(client: str) -> bool:
+    """Return whether an end is a container on the host that translates its calls."""
+    return ENDS[client].host == ENDS[client].gateway
+
+
+def _is_masqueraded(request: Request) -> bool:
+    if request.via == Via.DIRECT:
+        return request.source == OUTSIDE
+    crosses_subnets = (request.source in INNER_CONTAINERS) != (request.target in INNER_CONTAINERS)
+    return not _is_local(request.source) or request.via == Via.NODE_PORT or crosses_subnets
 
 
 def _names(rules: tuple[Rule, ...] | None, peer: str) -> bool:
     return rules is None or any(peer in rule.peers and not rule.protocol for rule in rules)
 
 
-def _passes_conntrack(situation: Situation, request: Request) -> bool:
-    ends = situation.ends_of(request)
-    has_plain_port = situation.story.has_bridge_netfilter and any(name in situation.places for name in ends)
-    return request.via != Via.DIRECT or OUTSIDE in ends or has_plain_port
-
-
-def _is_lone_reply(situation: Situation, step: Step, request: Datagram | Connect) -> bool:
+def _is_lone_reply(situation: Situation, step: Step, request: Request) -> bool:
     """Return whether a step is from a request's server, and succeeds without a packet from its client."""
     if isinstance(request, Connect):
         is_one_way = isinstance(step, Shutdown | Close) or request.connection in situation.shutdowns
         is_own = isinstance(step, Talk | Shutdown | Close) and step.connection == request.connection
         return is_own and is_one_way and step.is_from_server
     is_reverse = isinstance(step, Datagram) and step.sockets == request.sockets
-    return (is_reverse or isinstance(step, Push)) and step.source == request.target
+    return (is_reverse or isinstance(step, Push)) and step.source == situation.end_at(request.target)
 
 
 AVOIDED = (
     policies_guess_the_server_by_its_port,
     policies_take_the_next_speaker_for_the_client,
     replies_through_conntrack_outlive_their_policy,
+    ingress_rules_let_a_server_finish,
 )

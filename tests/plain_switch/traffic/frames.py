@@ -5,13 +5,15 @@ from __future__ import annotations
 import socket
 import struct
 
-from tests.plain_switch.layout import ENDS, EXPOSED, GROUP, ROUTER, Port, address_of, mac_of, original_mac
+from tests.plain_switch.layout import ENDS, EXPOSED, GROUP, ROUTER, Port, mac_of, original_mac
 from tests.plain_switch.observation import Exchange, Sighting, observed
 from tests.plain_switch.stage import FAMILY, Stage
-from tests.plain_switch.steps import EVERYBODY, NEIGHBOUR_SWITCH, Content, Frame
+from tests.plain_switch.steps import EVERYBODY, LINK_LOCAL, NEIGHBOUR_SWITCH, UNSPECIFIED, Content, Frame
 
 GROUP_MACS = {EVERYBODY: "ff:ff:ff:ff:ff:ff", NEIGHBOUR_SWITCH: "01:80:c2:00:00:00"}
 ALL_NODES, ALL_NODES_MAC = "ff02::1", "33:33:00:00:00:01"
+UNCONFIGURED_SOURCES = {UNSPECIFIED: {4: "0.0.0.0", 6: "::"}, LINK_LOCAL: {4: "169.254.7.7", 6: "fe80::7"}}
+WHOLE_LINK = {4: "255.255.255.255", 6: ALL_NODES}
 HEADERS = {
     Content.UNKNOWN: "88b7",
     Content.PROBE: "88b5",
@@ -51,12 +53,12 @@ def send(stage: Stage, step: Frame) -> Exchange:
 def announce(stage: Stage, name: str, owner: str, seen_from: str = "") -> None:
     """Send a gratuitous ARP request and a neighbour advertisement from an end, for the addresses of `owner`."""
     mac = stage.mac_of(name)
-    address = _packed(address_of(owner, 4, seen_from), 4)
+    address = _packed(stage.network.address_of(owner, 4, seen_from), 4)
     arp = _arp(ARP_REQUEST, mac, address, address)
     stage.taps.send(name, _ethernet(GROUP_MACS[EVERYBODY], mac, Content.ARP) + arp)
     if 6 not in ENDS[name].versions:
         return
-    address, all_nodes = _packed(address_of(owner, 6, seen_from), 6), _packed(ALL_NODES, 6)
+    address, all_nodes = _packed(stage.network.address_of(owner, 6, seen_from), 6), _packed(ALL_NODES, 6)
     flags = OVERRIDES | (IS_ROUTER if name in (*EXPOSED, ROUTER) else 0)
     rest = struct.pack("!B3x", flags) + address + TARGET_MAC_OPTION + _octets(mac)
     message = _with_checksum(socket.IPPROTO_ICMPV6, address + all_nodes, bytes((NEIGHBOUR_ADVERTISEMENT, 0)), rest)
@@ -75,18 +77,23 @@ def _body(stage: Stage, step: Frame) -> bytes:
     text = stage.token.rjust(2 * len(stage.token), b".").ljust(BODY_SIZE, b".")
     if step.content not in (Content.ARP, Content.IPV4, Content.IPV6):
         return text
-    version, sender = 6 if step.content == Content.IPV6 else 4, step.claimed_address or step.source
-    if step.target in ENDS:
-        addresses = address_of(sender, version, step.target), address_of(step.target, version, sender)
-    else:
-        addresses = address_of(sender, version), GROUP[version]
-    source, target = (_packed(address, version) for address in addresses)
+    version = 6 if step.content == Content.IPV6 else 4
+    source, target = (_packed(address, version) for address in _addresses(stage, step, version))
     if step.content == Content.ARP:
         return _arp(ARP_EXPERIMENT, stage.mac_of(step.source), source, target) + text
     source_port = SOURCE_PORTS[stage.step_number % len(SOURCE_PORTS)]
     head = struct.pack("!HHH", source_port, stage.port_number(Port.SERVER), 8 + len(text))
     datagram = _with_checksum(socket.IPPROTO_UDP, source + target, head, text)
     return _ip_packet(version, socket.IPPROTO_UDP, source, target, datagram)
+
+
+def _addresses(stage: Stage, step: Frame, version: int) -> tuple[str, str]:
+    network, sender = stage.network, step.claimed_address or step.source
+    if sender in UNCONFIGURED_SOURCES:
+        return UNCONFIGURED_SOURCES[sender][version], WHOLE_LINK[version]
+    if step.target in ENDS:
+        return network.address_of(sender, version, step.target), network.address_of(step.target, version, sender)
+    return network.address_of(sender, version), GROUP[version]
 
 
 def _ethernet(destination: str, source: str, content: Content) -> bytes:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from tests.plain_switch.layout import ENDS, GROUP, Port, Via, address_of, device_of
+from tests.plain_switch.layout import ENDS, GROUP, Port, Via, device_of
 from tests.plain_switch.network import NO_ICMP_LIMITS
 from tests.plain_switch.observation import Exchange, Observation, Sighting, observed
 from tests.plain_switch.stage import (
@@ -39,7 +39,6 @@ RECVERR = {4: IP_RECVERR, 6: IPV6_RECVERR}
 ICMP = {4: socket.IPPROTO_ICMP, 6: socket.IPPROTO_ICMPV6}
 ECHO_REQUEST = {4: 8, 6: 128}
 ICMP_HEADER_SIZE = 8
-BROADCAST_NUMBER = 255
 DEFAULT_ICMP_RATEMASK = 6168
 ICMP_INTERVAL_MS = 40
 """The limit of one ICMP error for each client, in place of Linux's second."""
@@ -64,8 +63,8 @@ def push(stage: Stage, step: Push) -> Exchange:
 
 def multicast(stage: Stage, step: Multicast) -> Exchange:
     version, name = step.version, step.source
-    group = ENDS[name].subnets[0].address(BROADCAST_NUMBER, 4) if step.is_broadcast else GROUP[version]
-    source = socket.inet_pton(FAMILY[version], address_of(name, version))
+    group = ENDS[name].subnets[0].broadcast if step.is_broadcast else GROUP[version]
+    source = socket.inet_pton(FAMILY[version], stage.network.address_of(name, version))
     ancillary = _sent_from(version, source, stage.network[name].index_of(device_of(name)))
     datagram, destination = _datagram(stage, NOTICE, step.size), (group, stage.port_number(Port.SERVER))
     failures = _send(stage, Binding(name, version, Port.HIGH), datagram, destination, [ancillary])

@@ -7,31 +7,41 @@ from dataclasses import replace
 import pytest
 
 from tests.plain_switch import accepted, bystanders
-from tests.plain_switch.layout import Via, mac_of, original_mac
+from tests.plain_switch.accepted import disruptions
+from tests.plain_switch.layout import Port, Via, mac_of, original_mac
 from tests.plain_switch.observation import Observation, Sighting
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (
     AgeBridges,
     ChangeMac,
     Churn,
+    Connect,
     Content,
     Datagram,
+    FlushConntrack,
     Frame,
     MoveGuest,
+    Policy,
     Push,
+    Reattach,
+    Rule,
+    SetPolicy,
     Step,
     Story,
+    Traffic,
 )
 from tests.plain_switch.taps import Capture
 
-STORY = Story(("a", "a1", "b2", "p"), (), places=(("p", "a-port"),))
+STORY = Story(("a", "a1", "a2", "a3", "b1", "b2", "p", "x"), (), places=(("p", "a-port"),))
 DIRECT, BY_SERVICE = Datagram("a1", "b2"), Datagram("a1", "b2", via=Via.SERVICE)
+DENY_ALL = SetPolicy(Policy(ingress=(), egress=()))
+ALLOW_ALL = SetPolicy(Policy(ingress=(Rule(("anywhere",)),)))
 REQUEST = Sighting("b2", "request", "10.32.0.11", ttl=64)
 LOST, DELIVERED = Observation(), Observation((REQUEST,), is_complete=True)
 
 
-def after(*steps: Step) -> Situation:
-    situation = Situation(STORY)
+def after(*steps: Step, story: Story = STORY) -> Situation:
+    situation = Situation(story)
     for step in steps:
         situation.advance(step)
     return situation
@@ -48,6 +58,13 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
         ((), Datagram("p", "p", via=Via.SERVICE), Datagram("a1", "a1", via=Via.SERVICE)),
         ((), Frame("a", "a1", Content.VLAN), Frame("p", "a1", Content.VLAN)),
         ((BY_SERVICE, Churn("a1", "b2")), Push("b2"), BY_SERVICE),
+        ((ALLOW_ALL, Datagram("a1", "x"), Datagram("x", "a2"), DENY_ALL), Push("x"), Push("a2")),
+        ((ALLOW_ALL, Datagram("a1", "a2", via=Via.NODE_PORT), BY_SERVICE, DENY_ALL), Push("a2"), Push("b2")),
+        (
+            (DENY_ALL, Datagram("a1", "p", via=Via.SERVICE), BY_SERVICE),
+            Datagram("p", "a1", source_port=Port.SERVER, port=Port.LOW),
+            Datagram("b2", "a1", source_port=Port.SERVER, port=Port.LOW),
+        ),
     ],
 )
 def test_only_the_named_steps_are_avoided(past: tuple[Step, ...], avoided: Step, played: Step) -> None:
@@ -72,6 +89,46 @@ def test_weavenet_may_do_better_than_the_twin_only_after_a_disruption_and_never_
     assert not accepted.has_outlived_twin(after(), DIRECT, LOST, DELIVERED)
 
 
+@pytest.mark.parametrize("disruption", [Reattach("a1"), ChangeMac("a1", 1), FlushConntrack("c")])
+@pytest.mark.parametrize(
+    ("past", "step"),
+    [((DENY_ALL,), DIRECT), ((), Datagram("a1", "a3")), ((), Frame("a1", "b2", Content.IPV4, claimed_address="a3"))],
+    ids=["policy", "subnets", "spoofing"],
+)
+def test_a_disruption_excuses_no_leak(past: tuple[Step, ...], disruption: Step, step: Traffic) -> None:
+    assert not accepted.has_outlived_twin(after(*past, disruption), step, LOST, DELIVERED)
+    assert not disruptions.has_twin_caught_up(step, LOST, DELIVERED)
+    assert disruptions.has_twin_caught_up(step, DELIVERED, DELIVERED)
+
+
+def test_a_refusal_shows_an_arrival_while_the_twin_is_still_connecting() -> None:
+    pending, refused = (Observation((Sighting("b2", error),)) for error in ("EINPROGRESS", "ECONNREFUSED"))
+    disrupted = after(ChangeMac("a1", 1, is_announced=False))
+    assert accepted.has_outlived_twin(disrupted, Connect("b2", "a1", port=Port.CLOSED), pending, refused)
+
+
+def test_a_reply_to_a_denied_datagram_may_be_lost_but_may_not_reach_the_client() -> None:
+    denied = after(DENY_ALL, Datagram("x", "a1", via=Via.EXPORT))
+    reply = Datagram("a1", "a", source_port=Port.SERVER, port=Port.LOW)
+    at_host, at_client = (Observation((Sighting(end, "request"),)) for end in ("a", "x"))
+    assert accepted.corrected(denied, reply, at_host, LOST) == LOST
+    assert accepted.corrected(denied, reply, at_host, at_client) == at_host
+
+
+def test_only_the_earlier_calls_of_a_migrated_guest_need_bridge_netfilter() -> None:
+    story, call = replace(STORY, has_bridge_netfilter=False), Datagram("p", "b2", via=Via.SERVICE)
+    past = (MoveGuest("p", "a1"), call, MoveGuest("p", "a-port"))
+    assert not accepted.is_playable(after(*past, story=story), call)
+    assert accepted.is_playable(after(*past, story=story), replace(call, source_port=Port.HIGH))
+    assert accepted.is_playable(after(*past), call)
+
+
+@pytest.mark.parametrize(("sender", "is_accepted"), [("b1", True), ("b2", True), ("c1", False)])
+def test_a_service_hides_its_server_from_the_clients_whole_host(sender: str, is_accepted: bool) -> None:
+    called = after(Connect("b1", "p", via=Via.SERVICE))
+    assert accepted.may_overhear(called, accepted.Copy("c-bystander", sender, "p", ())) == is_accepted
+
+
 def test_a_bystander_may_overhear_less_than_on_the_twin_but_not_more() -> None:
     flooded = frame("a-bystander", original_mac("a"), original_mac("b2"))
     assert bystanders.compare(after(), [flooded], []) is None
@@ -81,7 +138,7 @@ def test_a_bystander_may_overhear_less_than_on_the_twin_but_not_more() -> None:
     )
 
 
-@pytest.mark.parametrize(("bystander", "is_accepted"), [("a-bystander", True), ("b-bystander", False), ("a2", False)])
+@pytest.mark.parametrize(("bystander", "is_accepted"), [("a-bystander", True), ("b-bystander", False), ("a4", False)])
 def test_only_the_plain_ports_beside_it_may_overhear_a_guest(bystander: str, is_accepted: bool) -> None:
     flooded = frame(bystander, mac_of("p", 1), original_mac("b2"))
     assert (bystanders.compare(after(), [], [flooded]) is None) == is_accepted

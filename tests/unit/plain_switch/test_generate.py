@@ -8,14 +8,14 @@ from itertools import pairwise
 import pytest
 
 from tests.plain_switch import accepted, story_file
-from tests.plain_switch.eras import ERAS, STORIES_PER_ERA
+from tests.plain_switch.eras import ERAS, STORIES_PER_ERA, STORIES_PER_ROUND
 from tests.plain_switch.generate import generate
 from tests.plain_switch.layout import ENDS, PLACES, Via
 from tests.plain_switch.makers import MAKERS
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import Request, Story
+from tests.plain_switch.steps import LINK_LOCAL, UNSPECIFIED, Frame, MarkRules, Request, SetPolicy, Story, Talk
 
-SEEDS = range(1234, 1234 + len(ERAS) * STORIES_PER_ERA)
+SEEDS = range(1234, 1234 + STORIES_PER_ROUND)
 
 
 @pytest.fixture(scope="module")
@@ -35,6 +35,18 @@ def test_one_round_of_eras_has_every_setting_and_each_kind_of_step_often(stories
     assert {name for story in stories for name in story.cast} == set(ENDS)
     assert {place for story in stories for _, place in story.places} == set(PLACES)
     assert {(story.setup, story.changes) for story in stories} >= {(era.setup, era.changes) for era in ERAS}
+
+
+def test_one_round_has_all_mark_rules_and_unconfigured_sources(stories: list[Story]) -> None:
+    frames = [step for story in stories for step in story.steps if isinstance(step, Frame)]
+    assert {story.mark_rules for story in stories} == {None, *MarkRules}
+    assert {frame.claimed_address for frame in frames} >= {UNSPECIFIED, LINK_LOCAL}
+
+
+def test_a_short_run_often_uses_a_connection_after_a_denial(stories: list[Story]) -> None:
+    pairs = (pair for story in stories[:STORIES_PER_ERA] for pair in pairwise(story.steps))
+    policies = [first.policy for first, second in pairs if isinstance(first, SetPolicy) and isinstance(second, Talk)]
+    assert sum(() in (policy.ingress, policy.egress) for policy in policies if policy) >= 10
 
 
 def test_every_step_is_playable(stories: list[Story]) -> None:
@@ -61,6 +73,8 @@ def test_the_stories_of_an_era_can_share_their_hosts() -> None:
         ("lan", '"a-lan"'),
         ("export", '"export"'),
         ("policy", '"policy"'),
+        ("forwarders", '"has_forwarders"'),
+        ("inner-subnet", '"serves_inner_subnet"'),
         ("tiny-maps", '"has_tiny_maps"'),
         ("silent-moves", '"is_announced"'),
     ],
@@ -69,6 +83,6 @@ def test_a_muted_dimension_does_not_occur(dimension: str, text: str) -> None:
     def has_it(story: Story) -> bool:
         return text in story_file.dumps(story).replace('"claimed_address": "x"', "")
 
-    seeds = range(30, 90)
+    seeds = (*range(30, 60), *range(180, 210))
     assert any(has_it(generate(seed)) for seed in seeds)
     assert not any(has_it(generate(seed, [dimension])) for seed in seeds)
