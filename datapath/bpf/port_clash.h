@@ -5,10 +5,7 @@
 // server. NAT cannot see the clash, because direct traffic bypasses the stack. So the earlier connection keeps the port,
 // and the client's host *moves* the later one to another. No other host needs to know.
 //
-// A move has two entries in `flows`:
-//
-//   move    the client's tuple, with its end and path in `protocol`    `port` is the new port, for the client's packets
-//   wire    the tuple on the wire, with `moved` set                    `port` is the client's own, for the replies
+// A move has two entries in `flows`: its own, and that of its connection on the wire. conntrack.h describes both.
 //
 // `claim_port` runs before the policy and `move_back` after it, so policy.h sees only tuples on the wire, which are unique.
 //
@@ -33,7 +30,9 @@
 //   NOBODY → MOVING, or MOVED for UDP                    a clashing connection gets the port    `reserve_port`
 //   TRANSLATING → TRANSLATED, MOVING → MOVED             the server accepts the SYN             `confirm`
 //   TRANSLATING, MOVING → DIRECT                         the server sends a plain ACK instead   `yield_to_direct`
-//   any → NOBODY, or DIRECT for direct TCP               a clash with a holder that has ended   `must_move`
+//   the other end's TRANSLATED → MUTUAL                  UDP comes through the stack too        `follow` in dnat.h
+//   any but DIRECT → NOBODY                              the client sends from another host     `steer` in dnat.h
+//   any → NOBODY, or DIRECT for direct TCP               a clash with a holder that has ended   `contend_for_tuple`
 enum holder { NOBODY, DIRECT, TRANSLATING, TRANSLATED, MOVING, MOVED, MUTUAL };
 // How a local container's packet reaches the wire.
 enum wire_path { DIRECTLY, BY_STACK };
@@ -190,9 +189,9 @@ static __always_inline void yield_to_direct(const struct packet *answer, struct 
 	track(answer, flow, seconds());
 }
 
-// Return whether another live connection holds a packet's tuple. If not, the packet's connection takes it, as it does
-// unless it `is_movable`.
-static __always_inline int must_move(const struct packet *packet, __u32 path, int is_movable)
+// Take a packet's tuple for its connection, unless another live connection holds it and the packet `is_movable`. Return
+// whether the connection must move instead.
+static __always_inline int contend_for_tuple(const struct packet *packet, __u32 path, int is_movable)
 {
 	struct flow *flow = find_flow(&packet->key);
 	__u32 holder = flow ? holder_of(flow, packet->sender) : NOBODY;
@@ -303,7 +302,7 @@ static __always_inline int claim_port(struct __sk_buff *skb, struct packet *pack
 		if (!is_moved)
 			return 1;
 		set_port(&packet->key, client, move->port);
-	} else if (is_moved || must_move(packet, path, sees_replies && (protocol == IPPROTO_TCP || protocol == IPPROTO_UDP))) {
+	} else if (is_moved || contend_for_tuple(packet, path, sees_replies && (protocol == IPPROTO_TCP || protocol == IPPROTO_UDP))) {
 		if (!assign_port(packet, path, &key, move))
 			return 0;
 	} else {
