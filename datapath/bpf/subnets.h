@@ -9,6 +9,10 @@
 //
 // Included by weave.bpf.c, whose types and maps it uses.
 
+// 169.254.0.0, and the mask of its prefix in the low half of a `struct address`.
+#define IPV4_LINK_LOCAL 0xa9fe0000
+#define IPV4_SLASH_16 ((__u64)bpf_htonl(0xffff0000) << 32 | 0xffffffff)
+
 static __always_inline int is_member(const struct membership *port, const struct address *address)
 {
 	for (__u32 i = 0; i < MEMBERSHIPS_MAX; i++) {
@@ -29,6 +33,15 @@ static __always_inline int is_in_isolated_subnet(const struct address *address)
 	return bpf_map_lookup_elem(&subnets, &whole) != 0;
 }
 
+// Return whether an interface may send from an address without being given it: a link-local one, or none.
+static __always_inline int is_unconfigured(const struct address *address)
+{
+	if (address->high)
+		return is_link_scope(address);
+	int is_ipv4_link_local = (address->low & IPV4_SLASH_16) == of_ipv4(bpf_htonl(IPV4_LINK_LOCAL)).low;
+	return !address->low || (is_ipv4_link_local && !is_in_isolated_subnet(address));
+}
+
 static __always_inline int subnets_allow_sending(__u32 ifindex, const struct addresses *addrs)
 {
 	struct membership *port = bpf_map_lookup_elem(&ports, &ifindex);
@@ -47,6 +60,6 @@ static __always_inline int subnets_allow_receiving(__u32 ifindex, const struct a
 		return 1;
 	// Be strict with multicast packets, because the sender's subnet may be so new that this host does not know it yet.
 	if (is_to_group && addrs->kind == IP_PACKET)
-		return port->is_open && (is_link_scope(&addrs->from) || !(addrs->from.high | addrs->from.low));
+		return port->is_open && is_unconfigured(&addrs->from);
 	return !is_in_isolated_subnet(&addrs->from) && (port->is_open || is_member(port, &addrs->to));
 }
