@@ -82,7 +82,7 @@ from datapath.firewall import (
     dns_redirect,
     docker_bridge_dns,
     egress_policy,
-    linked_bridges,
+    link_layer_tables,
     nat,
     overlay_firewall,
     retired_tables,
@@ -360,7 +360,7 @@ class KernelDriver:
             _if_readable(lambda: self.loops.check(has_new_port=True), "")
             for rules in _if_readable(self._observe_nat, tuple[NatRules, ...]()):
                 # After an error, the NAT rules are observed as incomplete, and repaired.
-                _if_readable(functools.partial(linked_bridges.ensure, rules), None)
+                _if_readable(functools.partial(link_layer_tables.ensure, rules), None)
         return why
 
     def counters(self) -> Counters:

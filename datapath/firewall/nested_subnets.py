@@ -10,8 +10,10 @@ from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Interface, ip_address, ip_network
 
 from core.kernel.nat_objects import NatRules
+from datapath.firewall import loopback
 from datapath.firewall.conntrack import UdpFlow
 from datapath.firewall.expressions import IS_TRANSLATED, Json, match_address, match_device, match_other_input
+from datapath.firewall.nftables import match
 
 CHAIN = "nested"
 COMMENT = "nested "
@@ -41,6 +43,35 @@ def rules(desired: NatRules) -> Iterator[tuple[str, tuple[Json, ...]]]:
                 from_outer = match_address("saddr", str(outer))
                 yield f"isolate {own} from {outer}", (to_inner, from_bridge, from_outer, {"accept": None})
     yield "other subnets", ({"masquerade": None},)
+
+
+def further_clients(desired: NatRules) -> Iterator[tuple[str, tuple[Json, ...]]]:
+    """Yield a comment and the matches for connections that must go to `CHAIN`, but that the usual rules may miss."""
+    to_bridge = match_device("oifname", desired.bridge)
+    if desired.nested:
+        # Where nothing else is masqueraded, `loopback.masquerade_rule` would pick the outer address.
+        yield "from loopback", (to_bridge, match_address("saddr", loopback.SUBNET))
+    # An inner client seems to be in an outer server's subnet, but is isolated from it. A container of the outer subnet
+    # may have such an address too, so the client is recognised by the address at which it calls the service.
+    for own in narrowest_first(desired.nested):
+        calls_own = match({"ct": {"key": "ip daddr", "dir": "original"}}, str(own.ip))
+        leaves_inner = (match_address("saddr", str(own.network)), match_address("daddr", str(own.network), "!="))
+        yield f"leaving through {own}", (to_bridge, *leaves_inner, calls_own)
+
+
+def arp_rules(desired: NatRules) -> Iterator[tuple[str, tuple[Json, ...]]]:
+    """Yield the comment and expressions of the rules that correct the sender of this host's ARP requests.
+
+    For a packet that keeps its client's address, Linux picks that sender as `masquerade` would.
+    """
+    operation, sender, target = (
+        {"payload": {"protocol": "arp", "field": field}} for field in ("operation", "saddr ip", "daddr ip")
+    )
+    is_request = (match_device("oifname", desired.bridge), match(operation, "request"))
+    for own in narrowest_first(desired.nested):
+        inner = {"prefix": {"addr": str(own.network.network_address), "len": own.network.prefixlen}}
+        rewrite = {"mangle": {"key": sender, "value": str(own.ip)}}
+        yield f"resolve as {own}", (*is_request, match(target, inner), match(sender, inner, "!="), rewrite)
 
 
 def has_stale_source(flow: UdpFlow, addresses: Sequence[IPv4Interface]) -> bool:

@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import select
+import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -9,7 +14,7 @@ import pytest
 
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules
 from core.kernel.subnets import IsolatedSubnet, Membership
-from tests.kernel.datapath_world import Namespace, endpoint, ip
+from tests.kernel.datapath_world import Namespace, endpoint, ip, sh
 from tests.kernel.policy_world import gets_response
 from tests.kernel.services_world import GATEWAY, RANGE, World, exchange, wait_for_stale_flows
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -19,7 +24,9 @@ MIDDLE_SUBNET, INNER_SUBNET = "10.40.0.0/16", "10.40.2.0/24"
 MIDDLE_GATEWAY, INNER_GATEWAY = "10.40.0.9", "10.40.2.9"
 OUTER, MIDDLE, INNER, LODGER = "10.32.0.1", "10.40.0.1", "10.40.2.1", "10.40.2.77"
 """Containers. The last one belongs to the outer subnet, but its address lies in the inner one."""
-PORT, EXPORTED = 8000, {OUTER: 80, MIDDLE: 81, INNER: 82, LODGER: 83}
+REMOTE = "10.32.0.2"
+"""A container of the outer subnet on the other host."""
+PORT, EXPORTED = 8000, {OUTER: 80, MIDDLE: 81, INNER: 82, LODGER: 83, REMOTE: 84}
 SUBNETS = (RANGE, MIDDLE_SUBNET, INNER_SUBNET)
 RULES = NatRules("weave", SUBNETS, SUBNETS, nested=(f"{MIDDLE_GATEWAY}/16", f"{INNER_GATEWAY}/24"))
 
@@ -80,6 +87,32 @@ def test_export_serves_localhost_where_other_clients_are_not_masqueraded(world: 
     assert world.query(world.a, "127.0.0.1", EXPORTED[INNER], "udp") == (INNER, INNER_GATEWAY)
 
 
+@pytest.mark.parametrize("server", [OUTER, REMOTE])
+def test_only_inner_clients_of_an_export_into_the_outer_subnet_are_masqueraded(world: World, server: str) -> None:
+    assert world.query(world.containers[INNER], INNER_GATEWAY, EXPORTED[server], "udp") == (server, GATEWAY)
+    assert world.query(world.containers[LODGER], GATEWAY, EXPORTED[server], "udp") == (server, LODGER)
+
+
+def test_host_resolves_an_inner_container_for_a_client_that_keeps_its_address(world: World) -> None:
+    if world.a.sh("nft", "--check", "table arp t { chain c { type filter hook output priority 0; }; }").returncode:
+        pytest.skip("this kernel lacks the nftables family arp")
+    set_rules(world, replace(RULES, masqueraded=()))
+    for server, gateway in ((INNER, INNER_GATEWAY), (MIDDLE, MIDDLE_GATEWAY)):
+        ip(world.containers[server], f"route replace {world.client} via {gateway}")
+        ip(world.a, "neigh flush dev weave")
+        assert world.query(world.out, server, PORT, "udp") == (server, world.client)
+    set_rules(world, replace(RULES, nested=()))
+    assert "arp" not in world.a.sh("nft", "list", "tables").stdout
+
+
+def test_rules_work_in_a_user_namespace_that_may_not_rewrite_packets() -> None:
+    unshare = ("unshare", "--map-root-user", "--net")
+    if subprocess.run((*unshare, "true"), check=False).returncode:
+        pytest.skip("this machine allows no user namespaces")
+    code = f"from datapath.firewall.nat import *; ensure({RULES!r}); assert observe().is_intact"
+    sh(*unshare, "sh", "-ec", 'ip link add weave type bridge; "$0" -c "$1"', sys.executable, code)
+
+
 def test_udp_client_that_came_before_the_hosts_address_is_served_and_working_flows_stay(world: World) -> None:
     set_rules(world, replace(RULES, nested=()))
     with (
@@ -112,3 +145,24 @@ def test_route_through_the_host_does_not_let_the_outer_subnet_in(world: World, o
     ip(client, f"route replace {INNER_SUBNET} via {GATEWAY}")
     assert world.query(client, LODGER, PORT, "udp")[0] == LODGER
     assert world.query(client, INNER, PORT, "udp") == ("", "")
+
+
+@pytest.mark.parametrize(("source", "receivers"), [("169.254.7.7", [REMOTE, LODGER]), ("169.253.7.7", [])])
+def test_broadcast_from_a_link_local_address_stays_in_the_default_subnet(
+    world: World, source: str, receivers: list[str]
+) -> None:
+    def open_socket(container: str, address: str) -> socket.socket:
+        sock = stack.enter_context(world.containers[container].run(lambda: socket.socket(type=socket.SOCK_DGRAM)))
+        world.containers[container].sh(
+            "sysctl", "-w", *(f"net.ipv4.conf.{name}.rp_filter=0" for name in ("all", "ethwe"))
+        )
+        sock.bind((address, PORT + 1))
+        return sock
+
+    ip(world.containers[OUTER], f"addr add {source}/16 dev ethwe")
+    with contextlib.ExitStack() as stack:
+        listeners = {name: open_socket(name, "") for name in (REMOTE, LODGER, INNER)}
+        sender = open_socket(OUTER, source)
+        sender.setsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST, 1)
+        sender.sendto(b"all", ("255.255.255.255", PORT + 1))
+        assert [name for name, sock in listeners.items() if select.select([sock], [], [], 0.3)[0]] == receivers
