@@ -41,6 +41,8 @@ NEAR, VERY_NEAR = 0.75, 0.85
 UNKNOWN_FIELDS_MAX, KEYS_MAX = 20, 256
 """The unknown fields in one place, and the labels or annotations whose spelling is checked. Each comparison is slow."""
 LIKE_INTERFACES = re.compile(r"weave.*(interf|iface)|interf.*weave", re.IGNORECASE)
+LIKE_OUR_DOMAIN = re.compile(r"weave?.?net|\bweave\.\w+$", re.IGNORECASE)
+"""Such as `weavenet.io` and `weave.works`."""
 RIGHT_ANNOTATION = f"write 'annotations: {{{INTERFACES}: {ALL}}}' under the policy's metadata"
 
 
@@ -114,6 +116,10 @@ def _correction(name: str, value: Any, place: str) -> str:
 
 def _check_entry(kind: str, part: str, key: str, value: Any) -> Iterator[str]:
     """Check one label or annotation."""
+    prefix = key[:TEXT_MAX].rpartition("/")[0]
+    if "." in prefix and not LIKE_OUR_DOMAIN.search(prefix):
+        # The key belongs to the owner of that domain.
+        return
     if (part, key) == ("annotations", INTERFACES):
         if kind == NAMESPACE:
             # Kustomize's `commonAnnotations` puts it on every object.
@@ -142,10 +148,10 @@ def _ignored_directions(spec: dict[str, Any]) -> Iterator[str]:
 def _is_like_ours(key: str, value: Any) -> bool:
     if LIKE_INTERFACES.search(key[:TEXT_MAX]) or closest(key, [INTERFACES], VERY_NEAR):
         return True
-    # With our value, one half of our key is evidence enough, unless the other half is another tool's domain.
+    # With our value, one half of our key is evidence enough.
     prefix, _, name = key.rpartition("/")
     has_our_value = isinstance(value, str) and closest(value, [ALL, f"interfaces={ALL}"], VERY_NEAR)
-    has_our_name = "." not in prefix and closest(name, ["interfaces"])
+    has_our_name = closest(name, ["interfaces"])
     return bool(has_our_value and (has_our_name or closest(prefix or name, ["weavenet"])))
 
 

@@ -30,6 +30,7 @@ NAMESPACE = "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: shop\n"
 WRONG_KEYS = (
     *("weave/interfaces", "Weavenet/Interfaces", "weavenet.interfaces", "weave.works/interfaces", "weavenet/ifaces"),
     *("interfaces", "weavenet/networks", "weavenet", "wave/interface"),
+    *("weavenet.io/interfaces", "io.weavenet/interfaces", "weave-net.k8s.io/interfaces", "weavnet.io/interfaces"),
 )
 
 
@@ -117,6 +118,15 @@ status: {{}}"""
     assert (warnings(text), stored(text)) == ([], stored(FILE))
     namespace = "  annotations: []\n  labels: {weavenet/allow-forwarding: true}\nspec: {finalizers: [kubernetes]}"
     assert warnings(NAMESPACE + namespace) == []
+
+
+@pytest.mark.parametrize(
+    "key",
+    ["coreweave.com/interface", "acme.net/interfaces", "weave.example.com/interface", "example.net/allow-forwarding"],
+)
+def test_a_key_in_another_domain_is_not_a_typing_mistake(key: str) -> None:
+    assert warnings(FILE.replace(KEY, key)) == []
+    assert warnings(f"{NAMESPACE}  labels: {{{key}: all}}") == []
 
 
 def test_a_policy_that_exists_already_is_not_checked() -> None:
