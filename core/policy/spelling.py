@@ -14,7 +14,15 @@ from typing import Any
 
 from core.policy.coverage import ALL, INTERFACES
 from core.policy.forwarding import GRANT_LABEL
-from core.policy.parse_network_policy import CLUSTER_POLICY, EGRESS, INGRESS, NAMESPACE, NETWORK_POLICY, SPEC_FIELDS
+from core.policy.parse_network_policy import (
+    CLUSTER_POLICY,
+    EGRESS,
+    INGRESS,
+    NAMESPACE,
+    NETWORK_POLICY,
+    SPEC_FIELDS,
+    default_policy_types,
+)
 from core.policy.strict_reader import TEXT_MAX, PolicyError, shown
 
 KINDS = (NETWORK_POLICY, CLUSTER_POLICY, NAMESPACE)
@@ -137,12 +145,11 @@ def _check_entry(kind: str, part: str, key: str, value: Any) -> Iterator[str]:
 
 def _ignored_directions(spec: dict[str, Any]) -> Iterator[str]:
     """Warn of rules that are valid in Kubernetes, but restrict nothing."""
-    types = spec.get("policyTypes")
-    if not types and "egress" in spec and not spec["egress"]:
-        yield f"an empty 'egress' restricts nothing; to deny all, add 'policyTypes: [{INGRESS}, {EGRESS}]'"
+    types = spec.get("policyTypes") or default_policy_types(spec)
     for direction in (INGRESS, EGRESS):
-        if types and isinstance(types, list) and direction not in types and spec.get(direction.lower()):
-            yield f"its {direction.lower()} rules are ignored, because policyTypes lacks {direction}"
+        if isinstance(types, list) and direction not in types and direction.lower() in spec:
+            advice = f"write 'policyTypes: [{INGRESS}, {EGRESS}]'"
+            yield f"'{direction.lower()}' restricts nothing, because policyTypes lacks {direction}; {advice}"
 
 
 def _is_like_ours(key: str, value: Any) -> bool:

@@ -93,7 +93,9 @@ def test_a_misplaced_field_or_a_similar_key_is_refused(right: str, wrong: str, a
         ("namespace: shop", "description: ours", "the unknown field 'description' under metadata is ignored"),
         (TYPES, "x-owner: anna", "the unknown field 'x-owner' at the top level is ignored"),
         ("namespace: shop", "labels: {namespace: shop}", "is in the namespace default"),
-        (TYPES, "  egress: []", "an empty 'egress' restricts nothing"),
+        (TYPES, "  egress: []", "'egress' restricts nothing, because policyTypes lacks Egress"),
+        (TYPES, "  policyTypes: [Ingress]\n  egress: []", "policyTypes lacks Egress"),
+        (TYPES, "  policyTypes: [Egress]\n  ingress: []", "policyTypes lacks Ingress"),
         (TYPES, "  policyTypes: [Ingress]\n  egress: [{}]", "policyTypes lacks Egress"),
         (FILE, f"{NAMESPACE}  annotations: {{{ANNOTATION}}}", "no effect on a namespace"),
     ],
@@ -101,6 +103,10 @@ def test_a_misplaced_field_or_a_similar_key_is_refused(right: str, wrong: str, a
 def test_what_has_no_effect_is_accepted_with_a_warning(right: str, odd: str, warning: str) -> None:
     (text,) = warnings(FILE.replace(right, odd))
     assert warning in text
+
+
+def test_rules_need_no_policy_types() -> None:
+    assert warnings(FILE.replace(TYPES, "  ingress: []\n  egress: [{}]")) == []
 
 
 def test_the_metadata_of_other_tools_is_accepted_silently() -> None:
