@@ -39,6 +39,10 @@ def working_connections(network: SimulatedNetwork) -> set[str]:
     }
 
 
+def on_exposed_port(lines: list[str]) -> set[str]:
+    return {line.partition(",")[0] for line in lines if "depends" in line and "unexposed" not in line}
+
+
 def test_every_host_reports_exactly_the_dependencies_whose_packets_change() -> None:
     network, entropy = project(), random.Random(1)
     cut_count = opened_count = 0
@@ -51,7 +55,7 @@ def test_every_host_reports_exactly_the_dependencies_whose_packets_change() -> N
         assert network.perform(ApplyPolicy(entropy.choice((A, B, C)), number, spec)) == [True]
         network.wait(3_000)
         after = working_connections(network)
-        cut, opened = ({line.partition(",")[0] for line in lines if "depends" in line} for lines in changes(report))
+        cut, opened = map(on_exposed_port, changes(report))
         assert (cut, opened) == (before - after, after - before), document
         cut_count += len(cut)
         opened_count += len(opened)

@@ -229,7 +229,9 @@ class Comparison:
         candidates = exposed or self._distinct_ports(route)
         changed = [port for port in candidates if connects(looser, port) and not connects(stricter, port)]
         if not changed:
-            return None
+            # The target may listen on a port that it does not expose.
+            loses_last_port = is_cut and exposed and self._port_change(route, (), is_cut=True) is not None
+            return ", for some unexposed ports" if loses_last_port else None
         was_or_stays_open = any(connects(stricter, port) for port in self._distinct_ports(route))
         if not was_or_stays_open and (is_cut or changed == candidates):
             return ""

@@ -93,6 +93,20 @@ def test_a_dependency_needs_the_exposed_ports_or_else_any(exposed: tuple, cut: l
     assert changes(shop.report(port_80)) == ([], opened)
 
 
+def test_a_dependency_is_cut_with_its_last_port_even_if_that_is_not_exposed() -> None:
+    shop = Shop()
+    shop.apply(protecting("db", {"ports": [{"port": 5433}]}))
+    assert changes(shop.report(protecting("db"))) == ([f"{DEPENDENCY}, for some unexposed ports"], [])
+
+
+def test_the_ports_above_a_range_are_compared() -> None:
+    shop = Shop()
+    shop.db.change(exposed=(), published=())
+    shop.apply(protecting("db"))
+    low_ports = [{"protocol": protocol, "port": 1, "endPort": 1023} for protocol in ("TCP", "UDP", "SCTP")]
+    assert changes(shop.report(protecting("db", {"ports": low_ports}))) == ([], [f"{DEPENDENCY}, on some ports"])
+
+
 def test_an_egress_policy_cuts_the_dependencies_of_a_container_and_its_sidecar() -> None:
     shop = Shop()
     shop.with_network_mode(shop.vps, "side", network_owner=shop.web.description.id, depends_on=("web", "db"))
