@@ -33,7 +33,7 @@ EXAMINED_MAX = 300
 VERBS = {Action.ACCEPT: "allows", Action.DENY: "denies", Action.PASS: "passes to the next tier"}
 PROTOCOL_NAMES = {number: name.lower() for name, number in PROTOCOLS.items()}
 SCOPE = (
-    "Only published ports, exports and depends_on were compared. "
+    "Only Docker's published ports, exports and depends_on were compared. "
     "DNS and a container's own host on the overlay stay allowed."
 )
 
@@ -164,6 +164,9 @@ class _Reporter:
             yield f"it {VERBS[rule.action]} {ports} {'from' if is_into else 'to'} {self._peer_texts[rule.peers]}"
         if len(rules) > RULES_SHOWN:
             yield f"and {len(rules) - RULES_SHOWN} more rules"
+        if not policy.namespace:
+            # Unlike a NetworkPolicy, a ClusterNetworkPolicy does not isolate the containers that it selects.
+            yield "other traffic is not restricted by this policy"
 
     def _peers(self, rule: Rule) -> str:
         if rule.peers is None:

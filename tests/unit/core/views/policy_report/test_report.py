@@ -60,7 +60,10 @@ def test_a_cluster_policy_is_described_with_its_action() -> None:
     spec = {"tier": "Admin", "priority": 1, "subject": {"pods": service("db")}, "ingress": [rule]}
     head = {"apiVersion": "policy.networking.k8s.io/v1alpha2", "kind": "ClusterNetworkPolicy"}
     report = Shop().report(json.dumps({**head, "metadata": {"name": "admin"}, "spec": spec}))
-    assert report.lines[1] == "  incoming: it denies everything from shop-web-1 on vps"
+    assert report.lines[1:3] == [
+        "  incoming: it denies everything from shop-web-1 on vps",
+        "  incoming: other traffic is not restricted by this policy",
+    ]
     assert changes(report) == (["shop-web-1 to shop-db-1, on which it depends"], [])
 
 
