@@ -148,6 +148,14 @@ def test_the_report_says_what_a_limit_omits(monkeypatch: pytest.MonkeyPatch, lim
     assert report.warnings[0].startswith("shop/nothing selects no container")
 
 
+def test_a_policy_that_is_not_described_warns_of_what_it_cannot_select(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(report_module, "POLICIES_SHOWN", 1)
+    shop = Shop()
+    shop.with_network_mode(shop.home, "host")
+    (warning,) = shop.report(protecting("db"), policy("all", {}, "shop")).warnings
+    assert warning.startswith("shop/all cannot select shop-host-1 on home")
+
+
 def test_an_unfinished_report_does_not_claim_that_nothing_changes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(selection, "STEPS_MAX", 0)
     report = Shop().report(protecting("db"))
