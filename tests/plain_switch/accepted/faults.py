@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
-from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, INNER_CONTAINERS, KEEP_CLIENTS, MAIN, OUTSIDE, Via
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, OUTSIDE, Via
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import LINK_LOCAL, Content, Datagram, Frame, Request, Step, Traffic
+from tests.plain_switch.steps import Datagram, Frame, Request, Step, Traffic
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
@@ -51,7 +51,8 @@ def forwarded_calls_count_as_the_forwarders(situation: Situation, step: Step) ->
     """When a forwarded packet passes the stack of its forwarder's host, policies there see the forwarder's address."""
     if situation.policy is None or situation.policy.ingress is None:
         return False
-    for call in _calls_of(situation, step):
+    calls = [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
+    for call in calls:
         if call.via == Via.DIRECT or not situation.policy.selects(call.target):
             continue
         forwarder = situation.forwarder_of(call.source)
@@ -72,46 +73,9 @@ def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: St
     return is_floating_forwarded or any(map(situation.forwarder_of, ends))
 
 
-def hosts_resolve_inner_addresses_from_the_outer_subnet(situation: Situation, step: Step) -> bool:
-    """For a packet that still has its client's address, Linux sends the ARP request from the bridge's first address.
-
-    That is so with `--keep-client-address`, and if `br_netfilter` translates the packet. Isolation drops the request.
-    """
-    for call in _calls_of(situation, step):
-        if (call.via, call.version) != (Via.EXPORT, 4) or call.target not in INNER_CONTAINERS:
-            continue
-        keeps_client = call.source == OUTSIDE and call.target in KEEP_CLIENTS
-        place = situation.place_of(call.source)
-        is_on_plain_port = place is not None and not place.container and place.host == ENDS[call.source].gateway
-        if keeps_client or (is_on_plain_port and situation.story.has_bridge_netfilter):
-            return True
-    return False
-
-
-def inner_clients_get_no_replies_from_the_outer_subnet(situation: Situation, step: Step) -> bool:
-    """A host does not masquerade its own container if that has an address inside the server's subnet."""
-    if not isinstance(step, Request) or (step.via, step.version) != (Via.EXPORT, 4):
-        return False
-    is_local = ENDS[step.source].host == ENDS[step.source].gateway
-    return is_local and step.source in INNER_CONTAINERS and MAIN in ENDS[step.target].subnets
-
-
-def ipv4_link_local_broadcasts_are_dropped(situation: Situation, step: Step) -> bool:
-    """Subnet isolation knows only IPv6's link-local addresses, so containers get no broadcast from `169.254.0.0/16`."""
-    return isinstance(step, Frame) and (step.claimed_address, step.content) == (LINK_LOCAL, Content.IPV4)
-
-
-def _calls_of(situation: Situation, step: Step) -> list[Request]:
-    """Return the requests that a step makes or continues."""
-    return [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
-
-
 AVOIDED = (
     conntrack_remembers_denied_datagrams,
     forwarded_calls_count_as_the_forwarders,
     conntrack_sees_half_of_a_forwarded_connection,
-    hosts_resolve_inner_addresses_from_the_outer_subnet,
-    inner_clients_get_no_replies_from_the_outer_subnet,
-    ipv4_link_local_broadcasts_are_dropped,
 )
 CORRECTIONS = (denied_datagrams_take_a_port_of_the_host,)
