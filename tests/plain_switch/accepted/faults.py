@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
-from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, OUTSIDE, Via
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, OUTSIDE, Kind, Via
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import Datagram, Frame, Request, Step, Traffic
+from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Reattach, Request, Step, Traffic
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
@@ -73,9 +73,17 @@ def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: St
     return is_floating_forwarded or any(map(situation.forwarder_of, ends))
 
 
+def agents_announce_the_mac_that_docker_chose(situation: Situation, step: Step) -> bool:
+    """For 15 seconds after its start, the agent announces a plugin's container with its first MAC address."""
+    if not isinstance(step, ChangeMac) or ENDS[step.container].kind != Kind.DOCKER:
+        return False
+    return any(isinstance(past, Reattach) and past.container == step.container for past in situation.past)
+
+
 AVOIDED = (
     conntrack_remembers_denied_datagrams,
     forwarded_calls_count_as_the_forwarders,
     conntrack_sees_half_of_a_forwarded_connection,
+    agents_announce_the_mac_that_docker_chose,
 )
 CORRECTIONS = (denied_datagrams_take_a_port_of_the_host,)
