@@ -99,6 +99,22 @@ def test_replies_to_a_masqueraded_local_client_survive_a_policy_change(world: Po
     assert arrives(server, client, via=GATEWAY, size=5_000)
 
 
+def test_replies_through_the_host_to_a_local_client_with_its_own_address_stop_with_a_new_policy(
+    world: PolicyWorld, bind: Bind
+) -> None:
+    world.enforce({THREE: (NO_SET, DENY_ALL)})
+    client, server = bind(world.containers[ONE], ONE), bind(world.containers[THREE], THREE)
+    # An ICMP redirect would move the flow to the direct path.
+    with world.foreign_rules("nft", "-A OUTPUT -p icmp --icmp-type redirect -j DROP"), contextlib.ExitStack() as stack:
+        for source, destination in ((ONE, THREE), (THREE, ONE)):
+            ip(world.containers[source], f"route add {destination} via {GATEWAY}")
+            stack.callback(ip, world.containers[source], f"route delete {destination}")
+        assert arrives(client, server)
+        assert arrives(server, client)
+        world.enforce({THREE: (DENY_ALL, DENY_ALL)})
+        assert not arrives(server, client)
+
+
 def test_server_replies_to_its_own_host(world: PolicyWorld, bind: Bind) -> None:
     world.enforce({THREE: (DENY_ALL, DENY_ALL)})
     client, server = bind(world.a, GATEWAY), bind(world.containers[THREE], THREE)

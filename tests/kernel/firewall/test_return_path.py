@@ -268,6 +268,15 @@ def test_path_of_another_address_takes_no_clients(export: Export) -> None:
         assert export.works()
 
 
+def test_udp_server_without_a_default_route_replies_after_its_address_has_changed(export: Export) -> None:
+    export.run(f"ip link add home up type veth peer name router; ip addr add {FORMER}/12 dev home")
+    assert export.ensure(replace(export.path, cidr=f"{FORMER}/12")) == [""]
+    # The routes disappear with the interface, but the routing rule for the port stays.
+    export.run("ip link delete home")
+    assert export.ensure() == [""]
+    assert export.works()
+
+
 def test_upgrade_corrects_the_tables_of_a_running_container_and_keeps_its_clients(
     export: Export, tmp_path: Path
 ) -> None:

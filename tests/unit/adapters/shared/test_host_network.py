@@ -73,3 +73,13 @@ def test_loopback_listeners_are_separate_and_connections_do_not_count(
     ports = [("tcp", 22), ("tcp", 25), ("tcp", 80), ("tcp", 443), ("udp", 80)]
     assert listening_on(ports).beyond_loopback == (("tcp", 22), ("tcp", 80))
     assert listening_on(ports).on_loopback == (("tcp", 25),)
+
+
+@pytest.mark.usefixtures("source")
+@pytest.mark.parametrize("source", ["sock_diag"], indirect=True)
+@pytest.mark.parametrize("position", [sock_diag.PORTS_MAX - 1, sock_diag.PORTS_MAX])
+def test_port_at_the_boundary_of_two_filters_is_found(position: int) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        own = ("tcp", server.getsockname()[1])
+        earlier = [("tcp", 1 + index) for index in range(position)]
+        eventually_equal(lambda: listening_on([*earlier, own]).on_loopback[-1:], (own,))

@@ -6,9 +6,13 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.events import AttachRequested
+from core.facts.keys import endpoint_key, service_key
+from core.facts.types import EndpointRecord, ServiceRecord, put
 from core.kernel.plan import EXPOSED
 from core.services.missing_addresses import NOTES_MAX
+from core.types import address_of
 from tests.unit.core.services.service_host import Host, export
+from tests.unit.core.views.topology_map.facts import ANN, BOB, Hosts
 
 
 def exporting_host(*endpoints: str) -> Host:
@@ -35,3 +39,15 @@ def test_host_is_named_unless_one_of_its_addresses_lies_in_the_subnet(own: str, 
 def test_number_of_notes_is_limited() -> None:
     host = exporting_host(*(f"10.2.{index}.5/24" for index in range(NOTES_MAX + 1)))
     assert len(host.services()[0].caveats) == NOTES_MAX
+
+
+@pytest.mark.parametrize(("network", "is_noted"), [("", True), ("shop_default", False)])
+def test_export_of_a_named_network_gets_no_advice_to_expose_a_subnet(network: str, is_noted: bool) -> None:
+    target, address = "10.61.220.17:80", address_of("10.61.220.17")
+    record = ServiceRecord("site", 1, "export", "tcp", 80, (ANN,), (target,), (), "tcp", 7, network)
+    endpoint = EndpointRecord("site", target, address, prefix=22, port=80, at_ms=8, network=network)
+    hosts = Hosts()
+    hosts.publish(ANN, put(service_key("site"), record))
+    hosts.publish(BOB, put(endpoint_key("site", target, address, 80), endpoint))
+    [service] = hosts.past().services()
+    assert any("weave expose CIDR" in note for note in service.caveats) == is_noted

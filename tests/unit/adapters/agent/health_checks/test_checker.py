@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import socket
 import threading
 from collections.abc import AsyncIterator, Callable
@@ -190,6 +191,21 @@ def test_closed_port_is_reported_as_free_only_after_a_grace_period() -> None:
             harness.checker.check(CheckEndpoints((), (port,)))
             await harness.until(lambda: len(harness.events) == 3)
             assert harness.events == [EndpointsChecked((), in_use) for in_use in ((port,), (port,), ())]
+
+    asyncio.run(scenario())
+
+
+def test_grace_period_of_a_port_continues_when_another_export_is_removed() -> None:
+    async def scenario() -> None:
+        async with running_checker(pace=replace(PACE, free_s=math.inf)) as harness:
+            with listener(address="0.0.0.0") as server, listener(address="0.0.0.0") as other:
+                kept, removed = ("tcp", port_of(server)), ("tcp", port_of(other))
+                harness.checker.check(CheckEndpoints((), (kept, removed)))
+                await harness.until(lambda: EndpointsChecked((), tuple(sorted((kept, removed)))) in harness.events)
+            harness.events.clear()
+            harness.checker.check(CheckEndpoints((), (kept,)))
+            await harness.until(lambda: harness.events)
+            assert harness.events == [EndpointsChecked((), (kept,))]
 
     asyncio.run(scenario())
 
