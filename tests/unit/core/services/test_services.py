@@ -18,7 +18,7 @@ from core.ipam.address_range import universe_of
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Op, OpResult
 from core.services.health_checks import Check
-from core.services.services import TIMER
+from core.services.services import TIMER, _next_request
 from core.types import RequestId, address_of, cidr_of
 from crdt.fact import Origin
 from tests.unit.core.busy_host import BusyHost
@@ -157,3 +157,8 @@ def test_host_gets_a_bridge_address_in_every_subnet_that_has_endpoints() -> None
     host.hears(Origin(LOW, 1), changes)
     subnets = {str(cidr_of(item.cidr).subnet) for item in host.kernel.observe() if isinstance(item, BridgeAddress)}
     assert {f"10.33.{subnet}.0/24" for subnet in range(70)} <= subnets
+
+
+def test_no_full_subnet_is_in_every_request_for_an_address() -> None:
+    requests = [_next_request(["default", "a", "b"], ("default",), retries) for retries in range(4)]
+    assert requests == [["default"], ["a"], ["default"], ["b"]]
