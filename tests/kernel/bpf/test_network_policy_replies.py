@@ -115,6 +115,18 @@ def test_replies_through_the_host_to_a_local_client_with_its_own_address_stop_wi
         assert not arrives(server, client)
 
 
+@pytest.mark.parametrize("servers_egress", [NO_SET, DENY_ALL])
+def test_reply_does_not_exempt_a_masqueraded_local_client_from_its_new_policy(
+    world: PolicyWorld, bind: Bind, servers_egress: int
+) -> None:
+    world.enforce({THREE: (NO_SET, servers_egress)})
+    client, server = bind(world.containers[ONE], ONE), bind(world.containers[THREE], THREE)
+    assert arrives(client, server, via=GATEWAY)
+    world.enforce({ONE: (NO_SET, DENY_ALL), THREE: (NO_SET, servers_egress)})
+    server.sendto(b"first", (GATEWAY, client.getsockname()[1]))
+    assert not arrives(client, server, via=GATEWAY)
+
+
 def test_server_replies_to_its_own_host(world: PolicyWorld, bind: Bind) -> None:
     world.enforce({THREE: (DENY_ALL, DENY_ALL)})
     client, server = bind(world.a, GATEWAY), bind(world.containers[THREE], THREE)
