@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import redirect_stderr
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -80,3 +81,12 @@ def test_notes_stay_out_of_the_piped_table(requests: Requests, monkeypatch: pyte
     assert policy.policy(["ls"]) == "done\nnote\n"
     assert policy.policy(["ls"]) == "done\n"
     assert policy.policy(["ls"]).endswith("on other hosts: busy\n")
+
+
+def test_notes_are_dropped_if_standard_error_is_closed(
+    requests: Requests, capsys, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(policy, "send_request_raw", Mock(return_value="note\n"))
+    with redirect_stderr(None):
+        assert policy.policy(["ls"]) == "done\n"
+    assert capsys.readouterr().out == ""
