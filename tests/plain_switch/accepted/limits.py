@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from tests.plain_switch.eras import Era
@@ -58,12 +59,24 @@ def unicast_teaches_only_two_hosts(situation: Situation, step: Step) -> bool:
     for guest, at in situation.silent_moves.items():
         move, *later = situation.past[at:]
         sent = [past for past in later if isinstance(past, Datagram | Ping | Frame) and past.source == guest]
-        if not move.keeps_neighbours and not any(isinstance(past, Frame) for past in sent):
+        knows_a_neighbour = move.keeps_neighbours or _may_have_answered_arp(situation, guest, later)
+        if not knows_a_neighbour and not any(isinstance(past, Frame) for past in sent):
             continue
         # Between two guests, a frame may pass only the bridge.
         receivers = [past.target for past in sent if _is_direct(past) and past.target in (*CONTAINERS, *EXPOSED)]
         taught = [situation.host_of(end) for name in receivers if MAIN in ENDS[name].subnets for end in (guest, name)]
         if _may_need_other_hosts(situation, step, guest, taught):
+            return True
+    return False
+
+
+def _may_have_answered_arp(situation: Situation, guest: str, steps: Sequence[Step]) -> bool:
+    """Return whether another end may have been the first to send. The guest then needs no broadcast of its own."""
+    for step in steps:
+        if isinstance(step, Request) and step.source == guest:
+            return False
+        requests = [step] if isinstance(step, Request) else situation.requests_of(step).values()
+        if any(guest in situation.ends_of(request) for request in requests):
             return True
     return False
 
@@ -115,11 +128,12 @@ def plain_ports_need_bridge_netfilter(situation: Situation, step: Step) -> bool:
     if situation.story.has_bridge_netfilter:
         return False
     places, calls = _translated_calls(situation, step)
-    return any(
-        ENDS[client].host == ENDS[client].gateway == places[server].host and places[server].link != Link.NESTED
-        for client, server in calls
-        if server in places
-    )
+    for client, server in calls:
+        container = places[client].container if client in places else client
+        is_on_plain_port = server in places and places[server].link != Link.NESTED
+        if container and is_on_plain_port and ENDS[container].host == ENDS[client].gateway == places[server].host:
+            return True
+    return False
 
 
 def _translated_calls(situation: Situation, step: Step) -> tuple[dict[str, Place], list[tuple[str, str]]]:

@@ -56,6 +56,7 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
     [
         ((AgeBridges(),), MoveGuest("p", "b2", is_announced=False), MoveGuest("p", "b2")),
         ((), Datagram("p", "p", via=Via.SERVICE), Datagram("a1", "a1", via=Via.SERVICE)),
+        ((MoveGuest("p", "c-port", is_announced=False), Datagram("a1", "p")), Datagram("b2", "p"), Datagram("p", "b2")),
         ((), Frame("a", "a1", Content.VLAN), Frame("p", "a1", Content.VLAN)),
         ((BY_SERVICE, Churn("a1", "b2")), Push("b2"), BY_SERVICE),
         ((ALLOW_ALL, Datagram("a1", "x"), Datagram("x", "a2"), DENY_ALL), Push("x"), Push("a2")),
@@ -113,6 +114,12 @@ def test_a_reply_to_a_denied_datagram_may_be_lost_but_may_not_reach_the_client()
     at_host, at_client = (Observation((Sighting(end, "request"),)) for end in ("a", "x"))
     assert accepted.corrected(denied, reply, at_host, LOST) == LOST
     assert accepted.corrected(denied, reply, at_host, at_client) == at_host
+
+
+@pytest.mark.parametrize(("place", "is_played"), [("a1", False), ("b2", True), ("a-lan", True)])
+def test_a_guest_in_a_local_container_needs_bridge_netfilter_for_a_plain_port(place: str, is_played: bool) -> None:
+    story = Story(("p", "g"), (), places=(("p", place), ("g", "a-port")), has_bridge_netfilter=False)
+    assert accepted.is_playable(Situation(story), Connect("p", "g", via=Via.SERVICE)) == is_played
 
 
 def test_only_the_earlier_calls_of_a_migrated_guest_need_bridge_netfilter() -> None:
