@@ -123,7 +123,8 @@ def show(text: str) -> None:
 
 def print_stderr(text: str) -> None:
     """Print a message to standard error; nothing if it is empty."""
-    if text:
+    # If standard error is closed, `print` would use standard output, which a script may read.
+    if text and sys.stderr is not None:
         print(sanitize_for_terminal(text), file=sys.stderr)
 
 

@@ -83,10 +83,11 @@ def test_notes_stay_out_of_the_piped_table(requests: Requests, monkeypatch: pyte
     assert policy.policy(["ls"]).endswith("on other hosts: busy\n")
 
 
-def test_notes_are_dropped_if_standard_error_is_closed(
+def test_notes_and_warnings_are_dropped_if_standard_error_is_closed(
     requests: Requests, capsys, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(policy, "send_request_raw", Mock(return_value="note\n"))
     with redirect_stderr(None):
         assert policy.policy(["ls"]) == "done\n"
+        policy.warn("it selects no container")
     assert capsys.readouterr().out == ""
