@@ -104,6 +104,8 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
     connect = f"run 'docker network connect {DOCKER_NETWORK} {name}', or create it with --net={DOCKER_NETWORK}"
     if inspected.compose_project:
         connect = "run 'weave compose-up' in its project's directory"
+        if mode == "bridge":
+            connect = f"remove 'network_mode: bridge' from its service, and then {connect}"
     if mode not in ("default", "bridge", "none"):
         why = f"it is on Docker's network {mode}, which weavenet does not manage"
         return why, f"{connect}; or {attach}" if uses_proxy else connect, True

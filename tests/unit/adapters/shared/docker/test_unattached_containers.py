@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from adapters.shared.docker.client import Missing
-from adapters.shared.docker.unattached_containers import off_network
+from adapters.shared.docker.container import parse_container
+from adapters.shared.docker.unattached_containers import explain_unattached, off_network
 
 CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
     "attached": ("default", {}),
@@ -57,3 +58,8 @@ def test_proxy_is_named_after_the_network_on_a_host_that_uses_it() -> None:
     assert "without the proxy" in unattached["lost"].why
     assert unattached["lost"].remedy.index("--net=weave") < unattached["lost"].remedy.index("'weave attach lost'")
     assert "without the proxy" not in unattached["detached"].why
+
+
+def test_service_with_a_network_mode_must_lose_it_before_a_conversion() -> None:
+    service = parse_container({**inspected("shop"), "HostConfig": {"NetworkMode": "bridge"}})
+    assert explain_unattached(service, (), ()).remedy.startswith("remove 'network_mode: bridge' from its service")
