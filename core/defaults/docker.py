@@ -10,7 +10,9 @@ DOCKER_ADDRESS = "unix:///var/run/docker.sock"
 """The address of the Docker daemon, unless DOCKER_HOST overrides it."""
 DOCKER_NETWORK = "weave"
 """The Docker network that the plugin creates."""
-BUILTIN_NETWORKS = ("bridge", "host", "none")
+DEFAULT_BRIDGE = "bridge"
+"""Docker's name for the network of `docker0`."""
+BUILTIN_NETWORKS = (DEFAULT_BRIDGE, "host", "none")
 """Docker's predefined networks, which use no plugin, and on which it resolves no names."""
 ENDPOINT = "endpoint-"
 """Prefix of the identity under which an interface on a network of the plugin is attached; its endpoint ID follows."""

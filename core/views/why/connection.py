@@ -1,7 +1,7 @@
 """Answers `weave why web db:5432` from what this host knows. It sends no packets.
 
 This module finds the source, and the containers that the target's name means to it. `core.views.why.obstacles` checks
-the path to each, and `policy_checks` the policies. The first word of the response is the verdict.
+the path to each, and `policy_checks` the policies. The response begins with the verdict.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from core.attach.exposure import host_addresses, open_subnets
 from core.containers.description import READY
 from core.defaults import DOCKER_NETWORK
 from core.dns.queriers import Querier, RelayClient
@@ -17,7 +18,6 @@ from core.dns.served_names import ServedNames
 from core.effects import Ok, Refusal
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
-from core.policy.bypass import network_text, network_towards
 from core.policy.explain import AmbiguousTarget, parse_port
 from core.services.registry import IMPORT
 from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
@@ -27,6 +27,7 @@ from core.views.snapshot import Snapshot
 from core.views.why.known_containers import KnownContainer, known_containers
 from core.views.why.obstacles import Obstacle, Path, first_obstacle, readiness_note
 from core.views.why.policy_checks import PolicyChecks
+from core.views.why.verdict import Outcome, Verdict
 
 RULE_TEXTS = {
     Rule.PRIVATE: "as a link, or on one of Docker's own networks",
@@ -95,11 +96,21 @@ class _Connection:
             ends.append(f"{name} resolves {RULE_TEXTS[resolution.rule]}")
         # Without our DNS server, a name only identifies the target.
         resolution = resolution if source.peer and self._context.config.dns else None
-        paths = [Path(source, target, name, resolution, self._hosts, self._labels) for target in targets]
+        paths = [self._path(target, resolution) for target in targets]
         if obstacle := first_obstacle(paths) if paths else self._without_container(name, resolution):
             return [f"{obstacle.verdict}: {self._source_name} to {name}", *ends, obstacle.cause, obstacle.remedy]
-        is_allowed, (headline, *details) = min(map(self._verdict, paths), key=lambda verdict: verdict[0])
-        return [headline, *ends, *details, *(self._conclusion(paths) if is_allowed else ())]
+        verdict = max(map(self._verdict, paths), key=lambda verdict: verdict.outcome.severity)
+        headline, *details = verdict.lines
+        conclusion = self._conclusion(paths) if verdict.outcome is Outcome.ALLOWED else ()
+        return [headline, *ends, *details, *conclusion]
+
+    def _path(self, target: KnownContainer, resolution: Resolution | None) -> Path:
+        facts, host = self._context.facts, self._source.peer
+        return Path(
+            *(self._source, target, self._target_name, resolution, self._hosts, self._labels),
+            host_subnets=[cidr.subnet for cidr in host_addresses(facts, host)],
+            gateway_subnets=open_subnets(facts, host),
+        )
 
     def _find_sources(self, text: str) -> Sequence[KnownContainer]:
         """Return the source. Of a service, it is a ready replica, which the others follow."""
@@ -158,9 +169,9 @@ class _Connection:
             self._client(it) for it in self._containers if it.peer == source.peer and it.name.lower() == name.lower()
         )
         # A sidecar sends its queries to its owner's relay.
-        owner = next((self._owners.get(cidr.address, source) for cidr in source.interfaces), source)
+        querier = Querier(self._client(source.network_owner))
         served = ServedNames(self._context.config, self._snapshot.served_names, neighbours)
-        resolution = served.resolve(name, Querier(self._client(owner)))
+        resolution = served.resolve(name, querier)
         return resolution if source.interfaces else Resolution(Rule.NOT_ON_NETWORKS)
 
     def _client(self, container: KnownContainer) -> RelayClient:
@@ -188,24 +199,8 @@ class _Connection:
             hint += f". It may also be an alias of a container that is stopped or not on the network: {detached}"
         raise _not_found(name, hint)
 
-    def _verdict(self, path: Path) -> tuple[bool, list[str]]:
-        """Return whether the policies allow a path that has no obstacle, and the lines that explain it."""
-        path = replace(path, source=self._with_routes(path.source), target=self._with_routes(path.target))
-        if self._snapshot.policy.tables.policies:
-            return PolicyChecks(self._snapshot, self._containers, path, self._port).explain(self._resolvers)
-        source = path.source
-        network = path.bridge or (source.record and network_towards(source.record, path.addresses()[1]))
-        route = (
-            [f"{source.name} sends it through {network_text(network)}, where policies do not apply"] if network else []
-        )
-        return True, ["allowed: there is no network policy", *route]
-
-    def _with_routes(self, container: KnownContainer) -> KnownContainer:
-        """Give a sidecar the record of its network namespace's owner, which has the other interfaces."""
-        owner = next((self._owners.get(cidr.address, container) for cidr in container.interfaces), container)
-        return (
-            replace(container, record=owner.record) if container.record and not container.record.holders else container
-        )
+    def _verdict(self, path: Path) -> Verdict:
+        return PolicyChecks(self._snapshot, self._containers, path, self._port).explain(self._resolvers)
 
     def _conclusion(self, paths: Sequence[Path]) -> Iterator[str]:
         """Yield what can still be wrong with an allowed connection."""

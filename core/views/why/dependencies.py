@@ -7,18 +7,20 @@ A dependency names no port, and may only order the start of two services. So a f
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 
 from core.containers.description import EXPOSED_MAX
-from core.policy.explain import AmbiguousTarget, Port, distinct_ports, parse_port, policy_verdict
+from core.policy.explain import ANY_CLIENT, AmbiguousTarget, Port, distinct_ports, parse_port, policy_verdict
 from core.views.container_findings import listed
 from core.views.containers import RESTARTING
-from core.views.projects.replicas import ServiceReplica
+from core.views.projects.replicas import ServiceReplica, service_replicas
 from core.views.projects.types import ComposeProject
 from core.views.snapshot import Snapshot
 from core.views.why.connection import ConnectionExplainer
+from core.views.why.interface_checks import InterfaceChecks
 from core.views.why.obstacles import NOT_RUNNING, Obstacle, Path, first_obstacle
+from core.views.why.verdict import Outcome, Verdict
 
 PAIRS_MAX = 500
 """The pairs of replicas that one explanation checks. Any local user can request it."""
@@ -37,8 +39,10 @@ class Dependencies:
 
 def check_dependencies(snapshot: Snapshot, project: ComposeProject) -> Dependencies:
     """Check the path from each running replica to each running replica that it depends on. O(all facts)."""
-    checker, results, pairs_left = _Checker(snapshot), Dependencies(), PAIRS_MAX
-    for sources, targets in _running_dependencies(project, snapshot.context.config.domain):
+    network = ConnectionExplainer(snapshot)
+    services = _replicas_by_service(project, service_replicas(snapshot.facts, network.hosts, waiting=()))
+    checker, results, pairs_left = _Checker(network), Dependencies(), PAIRS_MAX
+    for sources, targets in _running_dependencies(services, project.failures, snapshot.context.config.domain):
         title, pair_count = f"{sources[0].service} to {targets[0].service}", len(sources) * len(targets)
         # A sidecar, or a service on its host's network, is reached under some other name.
         if pair_count > pairs_left or not all(target.has_own_network for target in targets):
@@ -57,18 +61,32 @@ def check_dependencies(snapshot: Snapshot, project: ComposeProject) -> Dependenc
     return results
 
 
+def _replicas_by_service(
+    project: ComposeProject, all_replicas: Iterable[ServiceReplica]
+) -> dict[str, list[ServiceReplica]]:
+    """Add the containers beside a project that are only on Docker's networks, which its view may omit."""
+    services = {service.name: list(service.replicas) for service in project.services}
+    members = {(replica.peer, replica.name) for service in project.services for replica in service.replicas}
+    hosts = {replica.peer for service in project.services for replica in service.replicas}
+    for replica in all_replicas:
+        is_beside = replica.project == project.name and replica.peer in hosts
+        if is_beside and replica.record is None and (replica.peer, replica.name) not in members:
+            services.setdefault(replica.service, []).append(replica)
+    return services
+
+
 def _running_dependencies(
-    project: ComposeProject, domain: str
+    services: Mapping[str, Sequence[ServiceReplica]], failing: Collection[str], domain: str
 ) -> Iterator[tuple[Sequence[ServiceReplica], Sequence[ServiceReplica]]]:
     """Yield the replicas at both ends of each dependency, unless the project's state already shows that it fails."""
     accepting = {
-        service.name.lower(): [it for it in service.replicas if it.is_serving and it.state not in NOT_RUNNING]
-        for service in project.services
-        if service.name not in project.failures
+        name.lower(): [it for it in replicas if it.is_serving and it.state not in NOT_RUNNING]
+        for name, replicas in services.items()
+        if name not in failing
     }
-    for service in project.services:
+    for replicas in services.values():
         clients: dict[str, list[ServiceReplica]] = {}
-        for replica in filter(_can_connect, service.replicas):
+        for replica in filter(_can_connect, replicas):
             for needed in replica.dependencies(domain):
                 clients.setdefault(needed, []).append(replica)
         yield from ((sources, accepting[needed]) for needed, sources in clients.items() if accepting.get(needed))
@@ -76,24 +94,24 @@ def _running_dependencies(
 
 def _can_connect(replica: ServiceReplica) -> bool:
     """A client often crashes because its connection fails, so one in a crash loop counts while it is attached."""
-    is_between_crashes = replica.state == RESTARTING and bool(replica.networks)
+    is_between_crashes = replica.state == RESTARTING and bool(replica.networks or replica.bridges)
     return is_between_crashes or (replica.is_serving and replica.state not in NOT_RUNNING)
 
 
 class _Checker:
     """Checks paths in one snapshot. Every method may raise `AmbiguousTarget`."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
-        self._snapshot, self._network = snapshot, ConnectionExplainer(snapshot)
+    def __init__(self, network: ConnectionExplainer) -> None:
+        self._snapshot, self._network = network.snapshot, network
+        self._interfaces = InterfaceChecks(network.snapshot)
         self._containers = {(item.peer, item.name): item for item in self._network.containers}
 
     def obstacle(self, sources: Sequence[ServiceReplica], targets: Sequence[ServiceReplica]) -> Obstacle | None:
         """Return the first obstacle between two services."""
         for source in sources:
             paths = [self._path(source, target) for target in targets]
-            # A name on a local bridge takes precedence, and policies do not apply there.
-            if any(path.source.shared_bridge(path.target) for path in paths):
-                continue
+            # A name on a local bridge takes precedence over the replicas on other hosts.
+            paths = [path for path in paths if path.bridge] or paths
             if obstacle := first_obstacle(paths) or next(filter(None, map(self._denial, paths)), None):
                 return obstacle
         return None
@@ -102,6 +120,9 @@ class _Checker:
         client, server = (self._containers.get((end.peer, end.name)) for end in (source, target))
         if client is None or server is None:
             raise AmbiguousTarget(f"the host of {source.name} or {target.name} has been removed")
+        # The name of a service resolves to the overlay if the two share a network there, and otherwise to their bridge.
+        if client.shared_bridge(server) and not server.shares_network(client):
+            server = replace(server, interfaces={})
         return Path(client, server, target.service, None, self._network.hosts, self._network.labels)
 
     def _denial(self, path: Path) -> Obstacle | None:
@@ -112,7 +133,8 @@ class _Checker:
         exposed = [parse_port(text) for text in path.target.record.exposed] if path.target.record else []
         if self._allows_any(path, exposed):
             return None
-        ports = distinct_ports(self._snapshot.context, tables, *path.addresses())
+        client, server = (end.overlay_address or ANY_CLIENT for end in (path.source, path.target))
+        ports = distinct_ports(self._snapshot.context, tables, client, server)
         if len(ports) <= PORTS_MAX and not self._allows_any(path, ports):
             cause = f"network policies deny all ports of {path.target.name}"
         elif 0 < len(exposed) < EXPOSED_MAX:
@@ -126,6 +148,18 @@ class _Checker:
         return Obstacle(cause, f"on {path.labels.of(path.source.peer)}, '{command}' names the policy", "denied")
 
     def _allows_any(self, path: Path, ports: Sequence[Port]) -> bool:
-        context, policy, ends = self._snapshot.context, self._snapshot.policy, path.addresses()
-        verdicts = (policy_verdict(context, policy, (*ends, port), None) for port in ports)
-        return any(is_allowed for is_allowed, _ in verdicts)
+        is_unknown = False
+        for port in ports:
+            outcome = self._verdict(path, port).outcome
+            if outcome is Outcome.ALLOWED:
+                return True
+            is_unknown |= outcome is Outcome.UNKNOWN
+        if is_unknown:
+            raise AmbiguousTarget(f"the policies depend on an address on {path.bridge} that is not known")
+        return False
+
+    def _verdict(self, path: Path, port: Port) -> Verdict:
+        if path.bridge:
+            return self._interfaces.across_bridge(path.source.network_owner, path.target, path.bridge, port)
+        flow = (*path.addresses(), port)
+        return Verdict.of(policy_verdict(self._snapshot.context, self._snapshot.policy, flow, None))

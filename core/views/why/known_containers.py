@@ -9,11 +9,13 @@ from core.attach.subnet_isolation import cidrs_of
 from core.containers.index import all_containers, local_containers
 from core.containers.names import network_label
 from core.context import Context
-from core.defaults import DOCKER_NETWORK, ENDPOINT
+from core.defaults import DEFAULT_BRIDGE, DOCKER_NETWORK, ENDPOINT
 from core.facts.keys import read_attachment_key, read_workload_key
-from core.facts.types import AttachmentRecord, ContainerRecord, NameRecord, WorkloadRecord
+from core.facts.types import AttachmentRecord, ContainerRecord, LocalContainerRecord, NameRecord, WorkloadRecord
+from core.kernel.plan import EXPOSED
+from core.policy.bypass import other_addresses
 from core.policy.workloads import title_of
-from core.types import Cidr, PeerName
+from core.types import Address, Cidr, PeerName, cidr_of
 
 
 @dataclass(slots=True)
@@ -35,6 +37,41 @@ class KnownContainer:
     """Its IDs and its names as a workload."""
     dns_names: list[str] = field(default_factory=list)
     """Registered or reserved, and absolute."""
+    local: LocalContainerRecord | None = None
+    """None unless it is on a user-defined bridge, or is a Compose service outside our networks."""
+    owner: KnownContainer | None = None
+    """Of a sidecar: the attached container whose network namespace it shares."""
+
+    @property
+    def is_container(self) -> bool:
+        """False for a host and for an external address."""
+        return bool(self.peer) and not self.is_called(EXPOSED[0])
+
+    @property
+    def is_unattached(self) -> bool:
+        """Whether Docker runs it outside our networks. Its addresses and published ports are then unknown."""
+        return self.local is not None and self.record is None and not self.interfaces
+
+    @property
+    def has_own_network(self) -> bool:
+        """False if it is unattached, and its network mode is `host`, `none` or another container's."""
+        return self.local is None or self.local.has_own_network or bool(self.bridges or self.interfaces)
+
+    @property
+    def network_owner(self) -> KnownContainer:
+        """The container whose routes and policies apply to it: itself, unless it is a sidecar."""
+        return self.owner or self
+
+    @property
+    def addresses(self) -> list[Address]:
+        """Those of its `interfaces`."""
+        return [cidr.address for cidr in self.interfaces]
+
+    @property
+    def overlay_address(self) -> Address | None:
+        """An address that identifies it to policies, also as a target on a bridge, which has no `interfaces`."""
+        described = map(cidr_of, self.record.addresses if self.record else ())
+        return next((cidr.address for cidr in (*self.interfaces, *described)), None)
 
     @property
     def networks(self) -> list[str]:
@@ -70,8 +107,25 @@ class KnownContainer:
         return any(it in other.networks for it in self.networks) or any(it.endswith(suffixes) for it in self.dns_names)
 
     def shared_bridge(self, other: KnownContainer) -> str:
-        """Return a bridge that both containers are on; empty if there is none."""
-        return next((name for name in self.bridges if name in other.bridges and self.peer == other.peer), "")
+        """Return a bridge on which it reaches the other by name; empty if there is none, as for a sidecar."""
+        if self.peer != other.peer or other.owner:
+            return ""
+        return next((name for name in self.bridges if name in other.bridges), "")
+
+    def is_on(self, network: str) -> bool:
+        """Return whether it is on one of Docker's own networks. If it is on no other, it is assumed on `docker0`."""
+        if self.is_unattached:
+            return network in (self.bridges or (DEFAULT_BRIDGE,))
+        return self.cidr_on(network) is not None
+
+    def cidr_on(self, network: str) -> Cidr | None:
+        """Return its address on one of Docker's own networks, if that is known."""
+        return dict(other_addresses(self.record)).get(network) if self.record else None
+
+    def network_with(self, address: Address) -> str:
+        """Return the one of Docker's own networks on which it has an address; empty if there is none."""
+        known = other_addresses(self.record) if self.record else ()
+        return next((network for network, cidr in known if cidr.address == address), "")
 
 
 def known_containers(context: Context) -> Sequence[KnownContainer]:
@@ -86,7 +140,7 @@ def known_containers(context: Context) -> Sequence[KnownContainer]:
     for peer, local in local_containers(facts):
         if (item := by_name.get((peer, local.name))) is None:
             containers.append(item := KnownContainer(peer, local.name, local.project, local.service))
-        item.bridges = local.bridges
+        item.local, item.bridges = local, local.bridges
     for peer, key, attachment in facts.all(AttachmentRecord):
         holder, network = read_attachment_key(key)[0], attachment.network or DOCKER_NETWORK
         if (peer, holder) not in by_holder:
@@ -116,5 +170,7 @@ def _connect_sidecars(containers: Sequence[KnownContainer]) -> None:
     for sidecar in containers:
         if sidecar.record and sidecar.record.networks and not sidecar.record.holders:
             cidr = sidecar.record.networks[0].rpartition(" ")[2]
-            owners = (it for it in containers if it.peer == sidecar.peer and cidr in map(str, it.interfaces))
-            sidecar.interfaces = next(owners, sidecar).interfaces
+            neighbours = (it for it in containers if it.peer == sidecar.peer and it.owner is None)
+            sidecar.owner = next((it for it in neighbours if cidr in map(str, it.interfaces)), None)
+            sidecar.interfaces = sidecar.network_owner.interfaces
+            sidecar.bridges = sidecar.network_owner.bridges

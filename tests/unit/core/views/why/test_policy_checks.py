@@ -63,6 +63,7 @@ def uncovered() -> DockerHost:
         ("web", HOST, "22", "denied", "allowed", "egress of default/web"),
         ("web", "172.17.0.3", "80", "allowed", "allowed", "ingress of default/db"),
         ("web", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
+        ("web", HOST, "5432", "denied", "allowed", "keeps its address, and ingress is allowed"),
         ("web", "127.0.0.1", "80", "allowed", "allowed", "to itself"),
         ("web", "169.254.53.53", "53/udp", "allowed", "allowed", "DNS queries are exempt"),
         ("web", "239.1.1.1", "5432", "allowed", "allowed", "each receiver"),
@@ -150,6 +151,7 @@ def test_sidecar_takes_the_routes_of_its_owner() -> None:
     [
         (LAN, True, (80,), "allowed", f"it arrives from {LAN}"),
         (API, True, (80,), "denied", f"it arrives from {API}"),
+        ("web", True, (80,), "denied", "it arrives from 10.32."),
         (LAN, False, (80,), "denied", "it arrives from 10.32."),
         (API, False, (80, 81), "allowed", "connections to 1 of its 2 endpoints are denied"),
         (API, False, (80, 81, 82), "allowed", "connections to 2 of its 3 endpoints are denied"),
@@ -179,6 +181,14 @@ def test_egress_rules_apply_to_the_endpoint_of_an_export_on_the_clients_own_host
     host = host_with(policy("all", {**RULES, "ingress": [{}]}))
     text = explain_export(host, "pod", (address_of(host.attach("server")), port))
     assert (text.partition(":")[0], "egress of default/pod" in text) == (verdict, True), text
+
+
+@pytest.mark.parametrize("client", [LAN, "pod"])
+def test_export_forwards_only_to_endpoints_of_the_clients_family(client: str) -> None:
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{"ports": [{"port": 81}]}]}))
+    host.attach("server", addresses=("10.2.1.7/24", "fd00::7/64"))
+    text = explain_export(host, client, (address_of("10.2.1.7"), 80), (address_of("fd00::7"), 81), is_kept=True)
+    assert text.startswith("denied"), text
 
 
 def explain_export(host: DockerHost, client: str, *targets: tuple[Address, int], is_kept: bool = False) -> str:

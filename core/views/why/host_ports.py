@@ -1,0 +1,225 @@
+"""Follows a connection to a host's port through NAT, to a published port's container or a service's endpoints.
+
+A policy sees the client's address as it is after the translation:
+
+    Client                                 At a published port       At an export's endpoint
+    outside, or another host               its own                   the host's on the overlay, unless it is kept
+    another host's container               that host's               likewise
+    this host                              its own, or 127.0.0.1     the host's on the overlay
+    this host's container, by a bridge     127.0.0.1                 the host's on the overlay
+    this host's container, by the overlay  127.0.0.1                 its own
+
+Docker's userland proxy also hides every client that uses IPv6, localhost or the host's address on the overlay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from core.containers.published_ports import PublishedPort, is_loopback, published_ports
+from core.kernel.plan import EXPOSED
+from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.policy.coverage import PROXY_ADDRESS
+from core.policy.explain import Port, policy_verdict, title_at
+from core.services.registry import IMPORT, targets_of
+from core.services.status import ServiceStatus
+from core.types import Address, PeerName, address_of, address_text, is_v4
+from core.views.snapshot import Snapshot
+from core.views.why.interface_checks import InterfaceChecks
+from core.views.why.known_containers import KnownContainer
+from core.views.why.verdict import Verdict, note
+
+USUAL_BRIDGE_ADDRESS = address_of("172.18.0.2")
+"""Stands for a container's address on Docker's gateway bridge, which its description lacks."""
+ENDPOINTS_MAX = 64
+"""The endpoints of a service that are evaluated."""
+NO_HOST = PeerName("")
+
+
+class HostPorts:
+    """What the hosts do with one source's connections to one port."""
+
+    def __init__(
+        self, snapshot: Snapshot, containers: Sequence[KnownContainer], source: KnownContainer, port: Port
+    ) -> None:
+        self._snapshot, self._context, self._policy = snapshot, snapshot.context, snapshot.policy
+        self._containers = containers
+        self._source = source
+        self._port = port
+        self._interfaces = InterfaceChecks(snapshot)
+        self.sender = source.peer or self.host_with(source.addresses[0])
+        """The host that the source is, or runs on; empty for an external client."""
+
+    def host_with(self, address: Address) -> PeerName:
+        """Return the host that has an address, or an empty name. Hosts in different private networks may share one."""
+        nearest = self._source.peer or self._context.me
+        if is_loopback(address):
+            return nearest
+        if holder := self._policy.tables.holder(address):
+            peer, identity = holder
+            return PeerName(peer) if identity == EXPOSED[0] else NO_HOST
+        facts = self._context.facts
+        return next((peer for peer in (nearest, *facts.peers()) if address in addresses_of(facts, peer)), NO_HOST)
+
+    def gateways(self, host: PeerName, destination: Address) -> list[Address]:
+        """Return the address from which a host connects to one on the overlay, if it has any of that family."""
+        addresses = _of_family(self._overlay_addresses(host), destination)
+        # The one in the destination's subnet shares the longest prefix with it.
+        return sorted(addresses, key=lambda address: address ^ destination)[:1]
+
+    def arrive(self, destination: Address) -> Verdict | None:
+        """Follow a connection that is not from the host's own container on the overlay; None if nothing forwards it."""
+        host = self.host_with(destination)
+        if not host:
+            return None
+        service = self._service_at(host)
+        if service and service.kind != IMPORT:
+            return self._enter_export(service, host, destination)
+        published = self._published_at(host, destination)
+        if published is None:
+            return None
+        if self.sender == host and self._source.is_container:
+            return self._enter_from_bridge(*published)
+        return self._enter_published(*published, self._clients_of_published(host, destination))
+
+    def arrive_from_own_container(self, client: Address, destination: Address) -> Verdict:
+        """Follow a connection on the overlay to the source's host, which translates it before egress rules apply."""
+        if service := self._service_at(self.sender):
+            return self._through_own_service(service, client)
+        published = self._published_at(self.sender, destination)
+        if published is None:
+            return note("a container always reaches its own host, except for services and published ports")
+        target, binding = published
+        cidr = target.cidr_on(_publishing_network(target))
+        translated = cidr.address if cidr else USUAL_BRIDGE_ADDRESS
+        egress = self._interfaces.egress(self._source, translated, self._port_numbered(binding.port))
+        return egress + self._enter_published(target, binding, [PROXY_ADDRESS])
+
+    def published_by(self, target: KnownContainer, client: Address) -> Verdict | None:
+        """Follow a connection to whichever host port publishes this port of a container; None if there is none."""
+        is_local = is_loopback(client)
+        for binding in self._bindings(target):
+            is_reachable = is_local or not is_loopback(binding.address)
+            is_same_family = is_v4(binding.address) == is_v4(client)
+            if binding.port == self._port.number and is_reachable and is_same_family:
+                return self._enter_published(target, binding, [PROXY_ADDRESS if is_local else client])
+        return None
+
+    # Published ports.
+
+    def _clients_of_published(self, host: PeerName, destination: Address) -> list[Address]:
+        if is_loopback(destination) or destination in self._overlay_addresses(host):
+            return [PROXY_ADDRESS]
+        if self.sender != host:
+            return self._underlay_sources(destination)
+        # Without the userland proxy, Docker masquerades the host's own connections.
+        return [*self._underlay_sources(destination), PROXY_ADDRESS]
+
+    def _enter_from_bridge(self, target: KnownContainer, binding: PublishedPort) -> Verdict:
+        """Assume the userland proxy, Docker's default. Without it, a neighbour on the same bridge keeps its address."""
+        verdict = self._enter_published(target, binding, [PROXY_ADDRESS])
+        network = _publishing_network(target)
+        if self._source.name == target.name or not self._source.is_on(network):
+            return verdict
+        cidr = self._source.cidr_on(network)
+        clients = [cidr.address] if cidr else None
+        direct = self._interfaces.enter(target, network, clients, self._port_numbered(binding.port))
+        if direct.outcome is verdict.outcome:
+            return verdict
+        return verdict + note(f"with 'userland-proxy: false', it keeps its address, and ingress is {direct.outcome}")
+
+    def _enter_published(self, target: KnownContainer, binding: PublishedPort, clients: Sequence[Address]) -> Verdict:
+        seen = [client if is_v4(client) else PROXY_ADDRESS for client in clients]
+        route = note(f"Docker publishes port {binding.port} of {target.name} as port {binding.host_port}")
+        port = self._port_numbered(binding.port)
+        return route + self._interfaces.enter(target, _publishing_network(target), seen, port)
+
+    def _published_at(self, host: PeerName, address: Address) -> tuple[KnownContainer, PublishedPort] | None:
+        for container in self._containers:
+            if container.peer != host:
+                continue
+            for binding in self._bindings(container):
+                if binding.host_port == self._port.number and binding.listens_on(address):
+                    return container, binding
+        return None
+
+    def _bindings(self, container: KnownContainer) -> Iterator[PublishedPort]:
+        bindings = published_ports(container.record.published if container.record else ())
+        return (binding for binding in bindings if self._port.text.endswith(f"/{binding.protocol}"))
+
+    # Services.
+
+    def _enter_export(self, service: ServiceStatus, host: PeerName, destination: Address) -> Verdict:
+        is_external = self.sender != host and destination not in self._overlay_addresses(host)
+        kept = self._underlay_sources(destination) if service.keeps_client_address and is_external else []
+        is_from_host_itself = self.sender == host and not self._source.is_container
+        # NAT never changes the address family.
+        endpoints = [it for it in service.endpoints if is_v4(it.address) == is_v4(destination)]
+        verdicts = []
+        for endpoint in endpoints[:ENDPOINTS_MAX]:
+            verdict = self._forwarding(service, endpoint.address, endpoint.port)
+            is_exempt = is_from_host_itself and endpoint.peer == host
+            if not is_exempt:
+                clients = kept or self.gateways(host, endpoint.address)
+                verdict += self._interfaces.ingress(endpoint.address, clients, self._port_numbered(endpoint.port))
+            verdicts.append(verdict)
+        return _of_endpoints(verdicts)
+
+    def _through_own_service(self, service: ServiceStatus, client: Address) -> Verdict:
+        ends = [(endpoint.address, endpoint.port) for endpoint in service.endpoints]
+        if service.kind == IMPORT:
+            ends = [(target.address, target.port) for target in targets_of(service.targets) if target.address]
+        ends = [(address, number) for address, number in ends if is_v4(address) == is_v4(client)]
+        if not ends:
+            return note(f"policies apply to the addresses that the service {service.name} forwards to")
+        verdicts = []
+        for address, number in ends[:ENDPOINTS_MAX]:
+            verdict = self._forwarding(service, address, number)
+            if self.host_with(address) != self.sender:
+                flow = (client, address, self._port_numbered(number))
+                is_allowed, (_headline, *lines) = policy_verdict(self._context, self._policy, flow, None)
+                verdict += Verdict.of((is_allowed, lines))
+            verdicts.append(verdict)
+        return _of_endpoints(verdicts)
+
+    def _service_at(self, host: PeerName) -> ServiceStatus | None:
+        services = (it for it in self._snapshot.status.services if f"{it.port}/{it.protocol}" == self._port.text)
+        return next((service for service in services if not service.hosts or host in service.hosts), None)
+
+    def _forwarding(self, service: ServiceStatus, address: Address, port: int) -> Verdict:
+        title = title_at(self._context, self._policy.tables, address_text(address))
+        return note(f"the service {service.name} forwards it to port {port} of {title}")
+
+    # Addresses and ports.
+
+    def _underlay_sources(self, destination: Address) -> list[Address]:
+        """Return the addresses that the source may have outside the overlay. A container's host masquerades it."""
+        if not self._source.is_container:
+            return self._source.addresses[:1]
+        return _of_family(addresses_of(self._context.facts, self.sender), destination)
+
+    def _overlay_addresses(self, host: PeerName) -> tuple[Address, ...]:
+        workload = self._policy.tables.classes.workloads.get((host, EXPOSED[0]))
+        return () if workload is None else workload.addresses
+
+    def _port_numbered(self, number: int) -> Port:
+        return self._port._replace(number=number)
+
+
+def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:
+    """Return the verdict on a service, which is denied only if every endpoint is."""
+    best = min(verdicts, key=lambda verdict: verdict.is_denied, default=Verdict())
+    denied = [verdict for verdict in verdicts if verdict.is_denied]
+    if best.is_denied or not denied:
+        return best
+    partly = f"but connections to {len(denied)} of its {len(verdicts)} endpoints are denied:"
+    return best + note(partly, *denied[0].lines)
+
+
+def _of_family(addresses: Sequence[Address], example: Address) -> list[Address]:
+    return [address for address in addresses if is_v4(address) == is_v4(example)]
+
+
+def _publishing_network(container: KnownContainer) -> str:
+    """Docker publishes ports on the network that has the default route."""
+    return container.record.default_route if container.record else ""

@@ -1,0 +1,146 @@
+"""Evaluates the policies at one interface of a container, given the addresses that a packet has there.
+
+`core.views.why.policy_checks` finds the interfaces that a connection passes, and what NAT does to it in between.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+
+from core.policy.bypass import network_text, open_networks, remedy, workload_in
+from core.policy.coverage import PROXY_ADDRESS, cannot_cover
+from core.policy.equivalence_classes import Workload
+from core.policy.explain import Port, own_verdict
+from core.policy.model import Block
+from core.types import Address, Subnet, address_text
+from core.views.snapshot import Snapshot
+from core.views.why.known_containers import KnownContainer
+from core.views.why.verdict import Outcome, Verdict, note
+
+PROXY_NOTE = "Docker's userland proxy hides this client, so it counts as 127.0.0.1"
+SUBNET_PARTS_MAX = 16
+"""The parts into which rules may divide a bridge's subnet, each of which is evaluated for an unknown address."""
+
+
+class InterfaceChecks:
+    """The policies of a snapshot. No argument may be a sidecar: pass the owner of its network namespace."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._context = snapshot.context
+        self._policy = snapshot.policy
+        self._tables = snapshot.policy.tables
+
+    def egress(self, source: KnownContainer, destination: Address, port: Port) -> Verdict:
+        """Evaluate a container's egress policies."""
+        if source.overlay_address is None or not source.is_container:
+            return Verdict()
+        flow = (source.overlay_address, destination, port)
+        return Verdict.of(own_verdict(self._context, self._policy, flow, is_into=False))
+
+    def ingress(self, server: Address, clients: Sequence[Address], port: Port) -> Verdict:
+        """Evaluate the ingress policies of a container for a client that has one of several addresses."""
+        verdicts = [_arrival(client) + self._ingress_from(server, client, port) for client in clients]
+        best = min(verdicts, key=lambda verdict: verdict.is_denied, default=Verdict())
+        if all(verdict.outcome is best.outcome for verdict in verdicts):
+            return best
+        choices = " or ".join(map(address_text, clients))
+        return best + note(f"depending on routes and Docker's settings, it arrives from {choices}; not all are allowed")
+
+    def leave(self, source: KnownContainer, network: str, destination: Address | None, port: Port) -> Verdict:
+        """Check a connection that leaves on one of Docker's networks. None is a neighbour's unknown address."""
+        route = route_text(source, network)
+        if not self._is_covered(source, network, is_into=False):
+            return note(*self._why_open(source, route, is_into=False))
+        if destination is not None:
+            return note(route) + self.egress(source, destination, port)
+        return note(route) + self._for_any_neighbour(source, network, lambda other: self.egress(source, other, port))
+
+    def enter(self, target: KnownContainer, network: str, clients: Sequence[Address] | None, port: Port) -> Verdict:
+        """Check a connection that arrives on one of Docker's networks. None is a neighbour's unknown address."""
+        server = target.overlay_address
+        if server is None or not self._is_covered(target, network, is_into=True):
+            return note(*self._why_open(target, f"{target.name} receives it on {network_text(network)}", is_into=True))
+        if clients is not None:
+            return self.ingress(server, clients, port)
+        return self._for_any_neighbour(target, network, lambda other: self._ingress_from(server, other, port))
+
+    def across_bridge(self, source: KnownContainer, target: KnownContainer, network: str, port: Port) -> Verdict:
+        """Check a connection between two containers on one of Docker's networks."""
+        if source.name == target.name:
+            return to_itself(source)
+        client, server = source.cidr_on(network), target.cidr_on(network)
+        verdict = self.leave(source, network, server.address if server else None, port)
+        verdict += self.enter(target, network, [client.address] if client else None, port)
+        if verdict.is_denied:
+            verdict += note("selectors match only on the overlay; on a bridge, a rule needs an ipBlock or no peers")
+        return verdict
+
+    def _ingress_from(self, server: Address, client: Address, port: Port) -> Verdict:
+        return Verdict.of(own_verdict(self._context, self._policy, (server, client, port), is_into=True))
+
+    def _for_any_neighbour(
+        self, container: KnownContainer, network: str, check: Callable[[Address], Verdict]
+    ) -> Verdict:
+        """Return the verdict that all addresses of a bridge have in common. Only attached containers publish theirs."""
+        cidr = container.cidr_on(network)
+        samples = self._sample_addresses(container, cidr.subnet) if cidr else []
+        if 0 < len(samples) <= SUBNET_PARTS_MAX:
+            first, *others = map(check, samples)
+            if all(other.outcome is first.outcome for other in others):
+                return first
+        doubt = (
+            f"the policies of {container.name} distinguish between addresses on {network}, and only Docker knows that "
+            "of the other container; compare 'docker inspect' with their ipBlocks"
+        )
+        return Verdict(Outcome.UNKNOWN, (doubt,))
+
+    def _sample_addresses(self, container: KnownContainer, subnet: Subnet) -> list[Address]:
+        """Return one address for each part into which a container's rules divide a subnet."""
+        boundaries = [subnet.lo]
+        for block in self._blocks(container):
+            for part in (block.cidr, *block.excepts):
+                boundaries += (part.lo, part.hi)
+        return sorted({address for address in boundaries if address in subnet})
+
+    def _blocks(self, container: KnownContainer) -> Iterator[Block]:
+        workload = self._workload(container)
+        assert workload is not None, "the container is covered"
+        for is_into in (True, False):
+            for policy, _ in self._tables.selecting(workload, is_into=is_into):
+                for rule in policy.rules(is_into=is_into) or ():
+                    yield from (peer for peer in rule.peers or () if isinstance(peer, Block))
+
+    def _workload(self, container: KnownContainer) -> Workload | None:
+        return workload_in(self._tables, container.peer, container.record) if container.record else None
+
+    def _is_covered(self, container: KnownContainer, network: str, *, is_into: bool) -> bool:
+        workload = self._workload(container)
+        if container.record is None or workload is None:
+            return False
+        is_annotated = self._tables.covers(workload, is_into=is_into)
+        return is_annotated and not cannot_cover(self._context.facts, container.peer, container.record, network)
+
+    def _why_open(self, container: KnownContainer, route: str, *, is_into: bool) -> Iterator[str]:
+        """Explain an interface without policies. The annotation is the remedy only if one selects the container."""
+        record, facts = container.record, self._context.facts
+        networks = open_networks(facts, self._tables, container.peer, record, is_into=is_into) if record else {}
+        if record is None or not networks:
+            yield f"{route}, and no {'ingress' if is_into else 'egress'} policy selects {container.name}"
+            return
+        yield f"{route}, where policies do not apply"
+        yield from dict.fromkeys(f"the annotation cannot cover it: {why}" for why in networks.values() if why)
+        yield remedy([record], is_annotated=all(networks.values()))
+
+
+def route_text(source: KnownContainer, network: str) -> str:
+    """Name the Docker network through which a connection leaves."""
+    return f"{source.name} sends it through {network_text(network)}"
+
+
+def to_itself(container: KnownContainer) -> Verdict:
+    """Return the verdict on a connection that stays in one network namespace."""
+    return note(f"policies do not apply to traffic from {container.name} to itself")
+
+
+def _arrival(client: Address) -> Verdict:
+    return note(PROXY_NOTE if client == PROXY_ADDRESS else f"it arrives from {address_text(client)}")
