@@ -198,7 +198,7 @@ TARGETS = {
         "tests/docker/versions/test_dns_relay.py::test_a_busy_container",
         "tests/docker/versions/test_dns_relay.py::test_names_survive_restarts",
         "tests/docker/versions/test_dns_relay.py::test_the_network_is_replaced",
-        "tests/docker/versions/test_why_agrees_with_packets.py",
+        "tests/docker/versions/test_why_agrees_with_packets.py::test_many_random_policies",
         "tests/kernel/agents/test_continuity_stalled_processes.py",
         "tests/kernel/agents/test_lock.py",
         "tests/kernel/agents/test_password_rollout.py",
