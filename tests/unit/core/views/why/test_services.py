@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.facts.keys import endpoint_key, joined_key, link_key, service_key
+from core.facts.keys import attachment_key, endpoint_key, joined_key, link_key, service_key
 from core.facts.types import (
+    AttachmentRecord,
     EndpointRecord,
     JoinedRecord,
     LinkRecord,
     ServiceRecord,
 )
+from core.kernel.plan import EXPOSED
 from core.types import address_of
 from core.views.why.explain import history_search_terms
 from tests.laws.ipam_cluster import Cluster
@@ -21,6 +23,8 @@ def test_service_is_explained_with_its_author_endpoints_and_former_targets(clust
     h1, h2, h3 = cluster.hosts
     first = ServiceRecord("web", 1, "export", "tcp", 80, (h2.name,), ("app:80",), (), "tcp", MINUTE_MS)
     write(h1, service_key("web"), first)
+    bridge = AttachmentRecord("02:00:00:00:00:02", ("10.32.0.2/24",), "", False, "expose", MINUTE_MS)
+    write(h2, attachment_key(*EXPOSED), bridge)
     address = address_of("10.32.0.7")
     endpoint = EndpointRecord("web", "shop:80", address, 24, 8080, 3 * MINUTE_MS)
     write(h3, endpoint_key("web", "shop:80", address, 8080), endpoint)
