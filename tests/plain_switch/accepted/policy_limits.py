@@ -24,7 +24,13 @@ from tests.plain_switch.steps import (
 def policies_guess_the_server_by_its_port(situation: Situation, step: Step) -> bool:
     """Hosts track a connection only under a policy. Of one that is older, they take the lower port for the server."""
     is_first_policy = isinstance(step, SetPolicy) and situation.policy is None
-    return is_first_policy and any(connect.port == Port.HIGH_SERVER for connect in situation.connections.values())
+    return is_first_policy and any(map(_has_higher_server_port, situation.connections.values()))
+
+
+def _has_higher_server_port(connect: Connect) -> bool:
+    """A node port is above the clients' ports, and only the host that translates it sees the server's own."""
+    is_remote_container = connect.source in CONTAINERS and not _is_local(connect.source)
+    return connect.port == Port.HIGH_SERVER or (connect.via == Via.NODE_PORT and is_remote_container)
 
 
 def policies_take_the_next_speaker_for_the_client(situation: Situation, step: Step) -> bool:

@@ -122,6 +122,11 @@ def test_a_guest_in_a_local_container_needs_bridge_netfilter_for_a_plain_port(pl
     assert accepted.is_playable(Situation(story), Connect("p", "g", via=Via.SERVICE)) == is_played
 
 
+@pytest.mark.parametrize(("client", "is_played"), [("b2", False), ("a1", True)])
+def test_a_first_policy_mistakes_only_a_remote_client_of_a_node_port(client: str, is_played: bool) -> None:
+    assert accepted.is_playable(after(Connect(client, "a2", via=Via.NODE_PORT)), DENY_ALL) == is_played
+
+
 def test_only_the_earlier_calls_of_a_migrated_guest_need_bridge_netfilter() -> None:
     story, call = replace(STORY, has_bridge_netfilter=False), Datagram("p", "b2", via=Via.SERVICE)
     past = (MoveGuest("p", "a1"), call, MoveGuest("p", "a-port"))
