@@ -57,7 +57,7 @@ run-part = $(part-pytest) --junitxml=$(RESULTS)/$(TARGET)/$@.xml --cache-clear |
 	$(part-pytest) --junitxml=$(RESULTS)/$(TARGET)/$@.retry.xml --last-failed; }
 part-pytest = $(2) $(PY) -m pytest --target=$(TARGET) -rfE -o cache_dir=.pytest_cache/$@ $(1)
 
-# The check before each commit. tests/targets.py assigns the tests to this and the following targets.
+# The check before each commit. Directories and markers assign the tests to targets; see tests/targets.py.
 test: lint
 	$(call run-once,--numprocesses=3 $(BY_FILE))
 

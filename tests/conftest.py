@@ -27,7 +27,7 @@ EXIT_TIMEOUT_S = 60
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--target", choices=tuple(TARGETS), help="run only the tests of this make target")
+    parser.addoption("--target", choices=TARGETS, help="run only the tests of this make target")
 
 
 def pytest_configure() -> None:
@@ -45,6 +45,6 @@ def pytest_unconfigure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Deselect the tests of other targets and put the long files first; otherwise the order stays."""
     if target := config.getoption("target"):
-        config.hook.pytest_deselected(items=[item for item in items if target_of(item.nodeid) != target])
-        items[:] = [item for item in items if target_of(item.nodeid) == target]
+        config.hook.pytest_deselected(items=[item for item in items if target_of(item) != target])
+        items[:] = [item for item in items if target_of(item) == target]
     items.sort(key=lambda item: not item.nodeid.startswith(LONG))

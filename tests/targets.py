@@ -1,268 +1,36 @@
 """Which `make` target runs which test. `pytest --target NAME` selects the tests of one target.
 
-Entries are prefixes of node IDs: a directory, a file, `file::test` or `file::test[case]`. The longest match decides, so
-every test has exactly one target, and a new file gets that of its directory. Each run reports its slowest files.
+A test belongs to the target of its directory, unless it or its file has a marker:
 
-`make test` must finish within 8 minutes on two cores, never retries, and has only the packages of `setup.sh quick`.
-`make test-system` has the main paths, and must keep `.ci/run` within 70 minutes.
-`make test-compatibility` runs nightly and for releases.
+    quick              `make test` must finish within 8 minutes on two cores, never retries, and has only the packages
+                       of `setup.sh quick`.
+    system             `make test-system` has the rest of what guards security, users' data and the main paths. It must
+                       keep `.ci/run` within 70 minutes.
+    nightly(REASON)    `make test-compatibility` runs nightly and for releases.
+
+A test's marker overrides that of its file. If a test and its parameters have several, the last in this list applies.
 """
 
-from tests.support.releases import (
-    VERSION_0_6_0,
-    VERSION_0_7_0,
-    VERSION_0_8_0,
-    VERSION_0_9_0,
-    VERSION_0_10_0,
-    VERSION_0_11_0,
-    VERSION_0_12_0,
-    VERSION_0_13_0,
-)
+from __future__ import annotations
 
-TARGETS = {
-    "test": (
-        "tests/arch/",
-        "tests/laws/",
-        "tests/unit/",
-        "tests/docs/test_links.py",
-        "tests/docs/test_marks.py",
-        "tests/laws/test_ipam_laws.py::test_no_address_is_owned_by_two_hosts_or_leased_twice",
-        # Short scripted simulations, and a sample of most profiles.
-        "tests/sim/",
-        "tests/sim/test_concurrent_writes.py::test_warning",
-        "tests/sim/test_concurrent_writes.py::test_write_straight",
-        # The eBPF programs, and the main paths in a real kernel, with real agents, and with Docker.
-        "tests/kernel/bpf/",
-        "tests/kernel/checks/test_cni_result.py",
-        "tests/kernel/checks/test_foreign_rules.py::test_common_ruleset",
-        "tests/kernel/checks/test_kernel_features.py",
-        "tests/kernel/devices/test_applied_settings.py",
-        "tests/kernel/devices/test_bridge_and_vxlan.py",
-        "tests/kernel/devices/test_bridge_hooks.py::test_bridge_with_an_administrators_traffic_control",
-        "tests/kernel/devices/test_container_interfaces.py",
-        "tests/kernel/devices/test_libnetwork_veth.py",
-        "tests/kernel/firewall/test_return_path.py::test_ports_keep_the_option",
-        "tests/kernel/firewall/test_vpn_loop.py",
-        "tests/kernel/test_driver_contract.py",
-        "tests/kernel/agents/test_passwords.py",
-        "tests/kernel/test_port_hold.py",
-        "tests/docker/test_attach.py::test_a_container_is_attached_by_name",
-    ),
-    "test-system": (
-        "tests/",
-        # Unit tests that need a browser, other shells or a C compiler.
-        "tests/unit/adapters/agent/web_ui/test_static_in_browser.py",
-        "tests/unit/adapters/agent/runtimes/cni/test_binary.py::test_committed_binary_is_reproducible_from_its_source",
-        "tests/unit/adapters/command/test_completion.py::test_completion_script_runs_in_its_shell",
-        "tests/unit/adapters/shared/docker/test_shim.py::test_committed_shim_is_reproducible_from_its_source",
-        "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_committed_library_is_reproducible_from_its_source",
-        "tests/unit/test_sanitizers.py",
-        # Tests of the eBPF programs that need a compiler, run long, or count pings and so may need a retry.
-        "tests/kernel/bpf/test_build.py",
-        "tests/kernel/bpf/test_network_policy.py::test_upgrade_loses_no_allowed_packets",
-        "tests/kernel/bpf/test_packets_contract.py",
-        "tests/kernel/bpf/test_vxlan_bypass.py",
-        # Checks that parse all of the source. The rules of imports stay in `make test`.
-        "tests/arch/test_cycles.py",
-        "tests/arch/test_portable_python.py",
-        "tests/unit/core/test_coverage_marks.py",
-        "tests/unit/core/test_defaults.py::test_no_other_module_repeats_a_default",
-        # Laws, simulations and unit tests that take more than some seconds, and the simulator's own tests.
-        "tests/laws/test_any_facts_laws.py",
-        "tests/laws/test_compose_data_laws.py",
-        "tests/laws/test_compose_transfer_laws.py",
-        "tests/laws/test_ipam_laws.py",
-        "tests/laws/test_recording_laws.py",
-        "tests/laws/test_wire_laws.py::test_arbitrary_field_values",
-        "tests/laws/test_wire_laws.py::test_frame_with_flipped_bits",
-        "tests/laws/test_wire_laws.py::test_garbage_frame",
-        "tests/sim/test_capacity.py",
-        "tests/sim/test_concurrent_writes.py",
-        "tests/sim/test_cost_of_joins.py",
-        "tests/sim/test_crash_points.py",
-        "tests/sim/test_determinism.py",
-        "tests/sim/test_ephemeral_hosts.py",
-        "tests/sim/test_fault_tolerance.py",
-        "tests/sim/test_kubernetes_nodes.py",
-        "tests/sim/test_lock.py",
-        "tests/sim/test_lost_control_connections.py",
-        "tests/sim/test_lost_journal.py",
-        "tests/sim/test_named_networks.py",
-        "tests/sim/test_network_services.py",
-        "tests/sim/test_outage_trace.py",
-        "tests/sim/test_password_change.py",
-        "tests/sim/test_placed_projects.py",
-        "tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[ageing]",
-        "tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[autoscaling]",
-        "tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[reinstall]",
-        "tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[takeover]",
-        "tests/sim/test_public_addresses.py",
-        "tests/sim/test_purge.py",
-        "tests/sim/test_rare.py",
-        "tests/sim/test_regressions.py",
-        "tests/sim/test_reinstalled_founder.py",
-        "tests/sim/test_remembered_addresses.py",
-        "tests/sim/test_restored_host.py",
-        "tests/sim/test_revocation.py",
-        "tests/sim/test_saved_container_settings.py",
-        "tests/sim/test_scenarios.py",
-        "tests/sim/test_separation.py",
-        "tests/sim/test_shared_subnets.py",
-        "tests/sim/test_slots.py",
-        "tests/sim/test_staying_together.py",
-        "tests/sim/test_suspended_hosts.py",
-        "tests/sim/test_takeover_votes.py",
-        "tests/unit/adapters/agent/dns/test_process.py",
-        "tests/unit/adapters/command/test_cli_oversized_input.py",
-        "tests/unit/adapters/shared/launch/test_decide_table.py",
-        "tests/unit/core/persistence/test_pending_writes.py",
-        "tests/unit/core/test_replica_size_limit.py",
-        "tests/unit/datapath/sleeve/test_decoder_hostile_datagrams.py",
-        "tests/unit/datapath/sleeve/test_neighbour_quiet_links.py",
-        "tests/unit/mutants/test_main.py",
-        "tests/unit/plain_switch/test_generate.py",
-        "tests/unit/sim/",
-    ),
-    "test-compatibility": (
-        # Other kernels, distributions and libraries, and the benchmarks.
-        "tests/compatibility/",
-        "tests/docker/versions/test_newest_docker.py::test_library_dependent_tests",
-        "tests/kernel/agents/test_full_btrfs.py::test_fatal_signal",
-        "tests/kernel/agents/test_noexec_data.py",
-        "tests/kernel/bpf/test_network_policy_ipvs.py",
-        "tests/kernel/checks/test_foreign_rules.py::test_further_ruleset",
-        "tests/kernel/devices/test_neighbour_table.py",
-        "tests/kernel/ipsec/test_esp_offload.py",
-        "tests/packaging/test_debian_package.py::test_containers_survive_a_purge",
-        "tests/packaging/test_debian_package.py::test_the_labs_tutorial",
-        # Releases before the previous one.
-        "tests/docker/test_saved_config.py::test_upgrade_from_0_6_0",
-        "tests/docker/test_saved_config.py::test_upgrade_of_a_0_6_0",
-        "tests/docker/test_systemd.py::test_unit_file_from_0_1_0",
-        "tests/docker/versions/test_compose_up.py::test_a_project_of_0_9_0",
-        "tests/kernel/agents/test_upgrade_from_release.py::test_a_small_map_of_flows",
-        "tests/kernel/agents/test_upgrade_from_release.py::test_idle_connection_is_protected",
-        "tests/kernel/agents/test_upgrade_from_release.py::test_pings_lookups_and_a_policy_survive",
-        "tests/kernel/agents/test_upgrade_from_release.py::test_programs_that_a_downgrade_leaves",
-        "tests/kernel/agents/test_upgrade_from_release.py::test_small_hosts_with_a_policy",
-        "tests/sim/test_separation_upgrade.py",
-        # Migration from Weave Net, which needs a second Kubernetes cluster.
-        "tests/docker/test_import.py",
-        "tests/docker/test_live_import.py",
-        "tests/docker/test_package_beside_weave_net.py",
-        "tests/kubernetes/test_add_on_migration.py",
-        "tests/sim/test_migration.py",
-        # Moves of data between hosts, with faults.
-        "tests/docker/versions/test_compose_up.py::test_a_conversion_survives",
-        "tests/docker/versions/test_compose_up_data.py::test_postgresql_keeps_its_rows",
-        "tests/docker/versions/test_compose_up_transfer.py",
-        "tests/docs/test_compose_transfer.py",
-        "tests/laws/test_compose_transfer_laws.py::test_all_kinds_of",
-        # Other clients, modes of Docker and applications.
-        "tests/docker/test_image.py",
-        "tests/docker/test_proxy_clients.py",
-        "tests/docker/test_swarm.py",
-        "tests/docker/versions/test_comparison_of_gateways.py",
-        "tests/docker/versions/test_compose_applications.py",
-        "tests/docker/versions/test_compose_up_data.py::test_a_project_that_was_started_with_options",
-        "tests/docker/versions/test_compose_up_updates.py",
-        "tests/docker/versions/test_lab.py::test_tutorial_",
-        "tests/docker/versions/test_policy_coverage.py::test_agent_that_ends_during_a_start",
-        "tests/docker/versions/test_project_outages.py",
-        "tests/docker/versions/test_userns_remap.py",
-        "tests/docs/test_compose.py",
-        "tests/docs/test_home_and_server.py",
-        "tests/docs/test_hosts.py",
-        "tests/docs/test_multicast.py",
-        "tests/docs/test_replace_server.py",
-        "tests/docs/test_reverse_proxy.py",
-        "tests/docs/test_service_recipes.py",
-        "tests/kernel/agents/test_client_addresses.py::test_firewall_",
-        "tests/kernel/agents/test_client_addresses.py::test_release_",
-        "tests/kernel/agents/test_continuity_etcd.py",
-        "tests/kernel/agents/test_nebula.py",
-        "tests/sim/test_dask_cluster.py",
-        # Slow tests of features, options and faults with real agents.
-        "tests/docker/test_ephemeral_shutdown.py",
-        "tests/docker/test_saved_config.py::test_a_plain_daemon_keeps_its_key",
-        "tests/docker/test_saved_config.py::test_another_data_directory",
-        "tests/docker/test_saved_config.py::test_every_source_of_a_password",
-        "tests/docker/test_saved_config.py::test_overlapping_commands",
-        "tests/docker/test_saved_config.py::test_the_unit_waits_for_a_defaults_file",
-        "tests/docker/test_saved_config.py::test_unit_recovers_from_a_killed_set",
-        "tests/docker/test_systemd.py::test_agent_with_custom_directories",
-        "tests/docker/test_systemd.py::test_launch_without_a_unit",
-        "tests/docker/test_systemd.py::test_no_restart_option",
-        "tests/docker/test_systemd.py::test_package_removal",
-        "tests/docker/versions/test_compose_up.py::test_services_wait_for_a_job",
-        "tests/docker/versions/test_dns_relay.py::test_a_busy_container",
-        "tests/docker/versions/test_dns_relay.py::test_names_survive_restarts",
-        "tests/docker/versions/test_dns_relay.py::test_the_network_is_replaced",
-        "tests/docker/versions/test_why_agrees_with_packets.py::test_many_random_policies",
-        "tests/kernel/agents/test_continuity_stalled_processes.py",
-        "tests/kernel/agents/test_lock.py",
-        "tests/kernel/agents/test_password_rollout.py",
-        "tests/kernel/agents/test_set_options.py::test_a_renamed_host",
-        "tests/kernel/agents/test_set_options.py::test_previous_options_return",
-        "tests/kernel/agents/test_set_options.py::test_problems_of_the_new_agent",
-        "tests/kernel/agents/test_set_options.py::test_the_commands_in_the_warning",
-        "tests/kernel/agents/test_transport_selection.py::test_fastdp_can_be_disabled",
-        "tests/kernel/agents/test_transport_selection.py::test_jumbo_frames",
-        "tests/kernel/agents/test_transport_selection.py::test_large_packets_cross",
-        "tests/kernel/agents/test_transport_selection.py::test_transport_does_not_flap",
-        "tests/kernel/agents/test_unwritable_disk.py",
-        "tests/kernel/checks/test_firewall_advice.py",
-        # Floods, large networks, long runs and many seeds.
-        "tests/endurance/",
-        "tests/kernel/agents/test_host_turnover.py",
-        "tests/kernel/agents/test_link_quality.py",
-        "tests/kernel/bpf/test_old_and_full.py::test_allowed_traffic_arrives_and_no_other",
-        "tests/kernel/dns/test_same_as_glibc.py",
-        "tests/kernel/firewall/test_services.py::test_ports_with_different_numbers_of_endpoints",
-        "tests/kernel/sleeve/test_hostile_datagrams.py",
-        "tests/kubernetes/test_idle_connections.py",
-        "tests/laws/test_any_facts_laws.py::test_malformed_fact_",
-        "tests/sim/test_conflicting_rings.py",
-        "tests/sim/test_crash_points.py::test_no_crash_between_two_effects",
-        "tests/sim/test_gossip.py",
-        "tests/sim/test_growth.py",
-        "tests/sim/test_message_text.py",
-        "tests/sim/test_mobility.py",
-        "tests/sim/test_mutants.py",
-        "tests/sim/test_profiles.py::test_further_seeds",
-        "tests/sim/test_reauthentication.py::test_session_keys_are_replaced_within_five_hours",
-        "tests/sim/test_recordings.py",
-        "tests/sim/test_replay.py",
-        "tests/sim/test_restored_facts.py",
-        "tests/sim/test_seeds.py",
-        "tests/sim/test_shrink.py",
-        "tests/sim/test_soak.py",
-        "tests/sim/test_sparse_graph.py",
-        "tests/sim/test_stalled_neighbours.py",
-        "tests/sim/test_steps_matter.py",
-        "tests/sim/test_timeline.py",
-        "tests/sim/test_tutorial.py",
-        "tests/unit/sim/explore/test_local_workers.py::test_killing_a_real_worker",
-    ),
-    "test-machines": ("tests/machines/",),
-    "test-migration": ("tests/migration/",),
-}
+import pytest
 
-OLDER_VERSIONS = {
-    "tests/chaos/test_fixed_seeds.py": ("installed",),
-    "tests/docker/versions/": ("installed", "unproxied"),
-    "tests/kernel/agents/test_upgrade_from_release.py::test_a_rolling_upgrade": (
-        VERSION_0_6_0,
-        VERSION_0_7_0,
-        VERSION_0_8_0,
-        VERSION_0_9_0,
-        VERSION_0_10_0,
-        VERSION_0_11_0,
-        VERSION_0_12_0,
-        VERSION_0_13_0,
-    ),
+MARKERS = {"quick": "test", "system": "test-system", "nightly": "test-compatibility"}
+DIRECTORIES = {
+    "tests/": "test-system",
+    "tests/arch/": "test",
+    "tests/compatibility/": "test-compatibility",
+    "tests/endurance/": "test-compatibility",
+    "tests/kernel/bpf/": "test",
+    "tests/laws/": "test",
+    "tests/machines/": "test-machines",
+    "tests/migration/": "test-migration",
+    "tests/sim/": "test",
+    "tests/unit/": "test",
+    "tests/unit/sim/": "test-system",
 }
-"""The parameters with which the tests under a prefix belong to `make test-compatibility` instead."""
+"""The longest match decides."""
+TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 
 LONG = (
     "tests/endurance/test_short_run.py",
@@ -305,13 +73,12 @@ LONG = (
 """The slowest files of each target. They start first, because one that started last would keep running alone."""
 
 
-def target_of(node_id: str) -> str:
-    """Return the target that runs a test."""
-    parameters = node_id.partition("[")[2].removesuffix("]").split("-")
-    for prefix, versions in OLDER_VERSIONS.items():
-        if node_id.startswith(prefix) and any(version in parameters for version in versions):
-            return "test-compatibility"
-    matches = (
-        (prefix, name) for name, prefixes in TARGETS.items() for prefix in prefixes if node_id.startswith(prefix)
-    )
-    return max(matches, key=lambda match: len(match[0]))[1]
+def target_of(test: pytest.Item) -> str:
+    """Return the target that runs a test. Raises: UsageError if a `nightly` marker has no reason."""
+    if not all(marker.args and marker.args[0] for marker in test.iter_markers("nightly")):
+        raise pytest.UsageError(f'{test.nodeid} does not say why CI omits it; write pytest.mark.nightly("REASON")')
+    for node in reversed(test.listchain()):
+        names = {marker.name for marker in node.own_markers}
+        if targets := [target for name, target in MARKERS.items() if name in names]:
+            return targets[-1]
+    return DIRECTORIES[max(filter(test.nodeid.startswith, DIRECTORIES), key=len)]

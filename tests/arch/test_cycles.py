@@ -9,8 +9,11 @@ import ast
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
+import pytest
+
 from tests.arch.house_rules import PACKAGES, Import, imports_of
 
+pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[2]
 
 

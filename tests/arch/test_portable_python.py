@@ -5,8 +5,11 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+import pytest
+
 from tests.arch.house_rules import PACKAGES
 
+pytestmark = pytest.mark.system
 ROOT = Path(__file__).parents[2]
 MISSING = {"pidfd_open", "pidfd_send_signal", "P_PIDFD", "TCP_NOTSENT_LOWAT"}
 """Use `adapters/shared/pidfd.py`, or define the constant."""

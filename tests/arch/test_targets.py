@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -9,10 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.summary import summarize
-from tests.targets import LONG, OLDER_VERSIONS, TARGETS, target_of
+from tests.targets import DIRECTORIES, LONG
 
 ROOT = Path(__file__).parents[2]
-PREFIXES = [prefix for prefixes in TARGETS.values() for prefix in prefixes]
 SAMPLE = """
 import os, pytest
 IS_RETRY = "retry" in os.environ["RUN"]
@@ -27,50 +27,54 @@ def leaky():
     assert False
 def test_bad_teardown(leaky): pass
 """
+MARKED = """
+import pytest
+pytestmark = pytest.mark.system
+def test_file(): pass
+@pytest.mark.quick
+@pytest.mark.parametrize("case", ["own", pytest.param("slow", marks=pytest.mark.nightly("a second variant"))])
+def test_function(case): pass
+"""
+PRINT_TARGETS = """
+from tests.targets import target_of
+def pytest_collection_modifyitems(items):
+    for item in items:
+        print("target:", item.name, target_of(item))
+"""
 
 
-def test_no_prefix_is_listed_twice() -> None:
-    assert len(PREFIXES) == len(set(PREFIXES))
+def test_every_listed_file_and_directory_exists() -> None:
+    assert [path for path in (*DIRECTORIES, *LONG) if not (ROOT / path).exists()] == []
 
 
-@pytest.mark.parametrize(
-    "prefix", sorted({prefix for prefix in (*PREFIXES, *LONG, *OLDER_VERSIONS) if not prefix.endswith("/")})
-)
-def test_every_listed_file_and_test_exists(prefix: str) -> None:
-    """A renamed file or test would silently move to the `make` target of its directory."""
-    file, _, test = prefix.partition("[")[0].partition("::")
-    assert f"def {test}" in (ROOT / file).read_text("utf-8")
+def collect(directory: Path, files: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    for name, text in {"conftest.py": PRINT_TARGETS, **files}.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+    command = (sys.executable, "-P", "-m", "pytest", "--collect-only", "-qs")
+    environment = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
 
 
-def test_every_listed_case_exists() -> None:
-    """Only collection reveals the cases of a parametrized test."""
-    cases = [prefix for prefix in PREFIXES if prefix.endswith("]")]
-    files = sorted({case.partition("::")[0] for case in cases})
-    command = (sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", *files)
-    collected = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
-    assert [case for case in cases if case not in collected] == []
+def test_nearest_marker_or_directory_selects_the_make_target(tmp_path: Path) -> None:
+    directories = {"core": "unit/core", "simulator": "unit/sim", "new": "new", "machines": "machines"}
+    files = {f"tests/{path}/test_{name}.py": f"def test_{name}(): pass" for name, path in directories.items()}
+    output = collect(tmp_path, {**files, "tests/unit/test_marked.py": MARKED}).stdout
+    assert dict(re.findall(r"target: (\S+) (\S+)", output)) == {
+        "test_core": "test",
+        "test_simulator": "test-system",
+        "test_new": "test-system",
+        "test_machines": "test-machines",
+        "test_file": "test-system",
+        "test_function[own]": "test",
+        "test_function[slow]": "test-compatibility",
+    }
 
 
-@pytest.mark.parametrize(
-    ("node_id", "target"),
-    [
-        ("tests/unit/core/test_new.py::test_one", "test"),
-        ("tests/unit/test_sanitizers.py::test_one", "test-system"),
-        ("tests/kernel/firewall/test_vpn_loop.py::test_one", "test"),
-        ("tests/kernel/test_new.py::test_one", "test-system"),
-        ("tests/sim/test_new.py::test_one", "test"),
-        ("tests/docker/versions/test_new.py::test_one[newest-spread]", "test-system"),
-        ("tests/docker/versions/test_new.py::test_one[installed-spread]", "test-compatibility"),
-        ("tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[swarm]", "test"),
-        ("tests/sim/test_profiles.py::test_first_seed_of_each_profile_violates_no_invariant[ageing]", "test-system"),
-        ("tests/chaos/test_fixed_seeds.py::test_one[seed1-installed]", "test-compatibility"),
-        ("tests/chaos/test_fixed_seeds.py::test_one[seed2-newest]", "test-system"),
-        ("tests/new/test_new.py::test_one", "test-system"),
-        ("tests/machines/test_new.py::test_one", "test-machines"),
-    ],
-)
-def test_longest_matching_prefix_selects_the_make_target(node_id: str, target: str) -> None:
-    assert target_of(node_id) == target
+def test_nightly_marker_needs_a_reason(tmp_path: Path) -> None:
+    result = collect(tmp_path, {"tests/test_marked.py": MARKED.replace('("a second variant")', "")})
+    assert result.returncode == pytest.ExitCode.USAGE_ERROR
+    assert "test_function[slow] does not say why CI omits it" in result.stderr
 
 
 def run_sample(directory: Path, *options: str) -> tuple[str, bool]:

@@ -14,11 +14,12 @@ from tests.support.docker_daemon import pytestmark as pytestmark
 @pytest.mark.parametrize(
     ("seed", "docker", "features", "faults"),
     [
-        (
+        pytest.param(
             1,
             "installed",
             "policy,all-interfaces,service,expose,shared-labels,live-restore",
             "restart-docker,kill-agent,kill-dns,set",
+            marks=pytest.mark.nightly("the older Docker"),
         ),
         (2, "newest", "policy,all-interfaces,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
     ],

@@ -34,6 +34,7 @@ def docker(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Docke
     daemon.end()
 
 
+@pytest.mark.quick
 def test_a_container_is_attached_by_name_and_listed_by_id(lab: Lab, docker: Docker) -> None:
     container = docker("run", "-d", "--net=none", "--name", "web", IMAGE, "sleep", "1000")
     result = docker.weave("attach", "web")

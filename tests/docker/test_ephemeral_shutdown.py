@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.docker.systemd_agent import NAME, NEIGHBOUR, PASSWORD, PEER, launch, run
 from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import NEEDS, SystemdHost, eventually
 
-pytestmark = NEEDS
+pytestmark = [pytest.mark.nightly("restarts real agents many times"), *NEEDS]
 SHUTDOWN_TARGET = "[Unit]\nDefaultDependencies=no\nAfter=linger.service\nWants=linger.service\n"
 LINGER = "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=sleep 1000\n"
 """Keeps the host in the shutting-down state, like units that stop after the agent."""

@@ -17,11 +17,12 @@ from adapters.command.lab.hosts import Lab
 from tests.docker.image_world import agent_image
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
 from tests.support.labs import NO_AGENT, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.nightly("another mode of Docker or of the launch"), *requirements]
 LAB = f"{NAME}i"
 PEER = "7e:00:00:00:0a:01"
 PASSWORD = "correct horse"

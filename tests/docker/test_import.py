@@ -16,11 +16,12 @@ from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.nightly("a whole migration from Weave Net"), *requirements]
 ONE = lab_file(f"{NAME}i", "A", launch=None)
 REPORT = Path(__file__).parent / "weave_net" / "report.json"
 PEER = "8a:3e:3e:3e:3e:3e"

@@ -21,7 +21,7 @@ from tests.support.docker_daemon import pytestmark as needs_docker
 NEEDS_PYTHON = pytest.mark.skipif(
     not Path("/usr/bin/python3").exists(), reason="the stand-in for Weave Net needs Debian's python3"
 )
-pytestmark = [*NEEDS, *needs_docker, NEEDS_PYTHON]
+pytestmark = [pytest.mark.nightly("a whole migration from Weave Net"), *NEEDS, *needs_docker, NEEDS_PYTHON]
 RECORDED = Path(__file__).parent / "weave_net"
 CONTAINERS = {"host1": ("p1", "10.32.0.1/12"), "host2": ("p2", "10.44.0.0/12")}
 """As in the recordings."""

@@ -11,7 +11,7 @@ import pytest
 from tests.docker.systemd_agent import host as host
 from tests.docker.systemd_host import NEEDS, ROOT, SystemdHost
 
-pytestmark = NEEDS
+pytestmark = [pytest.mark.nightly("a whole migration from Weave Net"), *NEEDS]
 CONTROL = "Package: weavenet\nVersion: 1\nArchitecture: all\nMaintainer: tests <root@localhost>\nDescription: scripts\n"
 OVERLAYS = """
 mount -t tmpfs tmpfs /run; mkdir /run/layers

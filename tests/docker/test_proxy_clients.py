@@ -22,9 +22,10 @@ from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.proxied import ADDRESS, BARE, Proxied, run
 from tests.support.busybox import IMAGE
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
 from tests.support.timeouts import TIMEOUT_S
 
+pytestmark = [pytest.mark.nightly("further third-party programs"), *requirements]
 DATA = bytes(range(256)) * 1024
 DEBIAN_DOCKER = "/usr/bin/docker"
 """The client from Debian's docker.io package, which has BuildKit built in."""

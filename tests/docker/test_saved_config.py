@@ -85,6 +85,7 @@ SOURCES = {
 """The arguments and the restarts of each source. The three options save their key in the same way."""
 
 
+@pytest.mark.nightly("restarts real agents many times")
 @pytest.mark.parametrize("source", SOURCES)
 def test_every_source_of_a_password_survives_restarts(host: SystemdHost, source: str) -> None:
     args, restarts = SOURCES[source]
@@ -119,6 +120,7 @@ def test_every_source_of_a_password_survives_restarts(host: SystemdHost, source:
     assert not {"config.json", "key", "token"} & {file.name for file in (host.disk / "var/lib/weave").iterdir()}
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> None:
     line = launch(host, *NO_DOCKER, "--no-restart", "--data-dir=/var/lib/other", "--secure")
     assert run(host, "weave", "token") == line
@@ -193,6 +195,7 @@ def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdH
     assert re.search("Alarm: .*WEAVE_JOIN is empty", status), status
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_the_unit_waits_for_a_defaults_file_that_is_missing_at_boot(host: SystemdHost) -> None:
     write_defaults(host, f"WEAVE_JOIN={TOKEN}\n")
     (host.disk / "etc/default/weave").chmod(0o644)
@@ -233,6 +236,7 @@ def kill_set_and_its_child(host: SystemdHost, *options: str) -> None:
     run(host, "sh", "-ec", script, "sh", *options)
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_unit_recovers_from_a_killed_set_by_itself(host: SystemdHost) -> None:
     def runs_as(nickname: str) -> bool:
         return host.do("weave", "report", "-f", "{{.Router.NickName}}").stdout.strip() == nickname
@@ -248,6 +252,7 @@ def test_unit_recovers_from_a_killed_set_by_itself(host: SystemdHost) -> None:
     assert key_in_use(host) == fingerprints(stretched(PASSWORD))
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_overlapping_commands_take_turns(host: SystemdHost) -> None:
     launch(host, *NO_DOCKER)
     script = "weave set --nickname blog & a=$!; weave upgrade --force & b=$!; weave set --dns-ttl 7; wait $a; wait $b"
@@ -257,6 +262,7 @@ def test_overlapping_commands_take_turns(host: SystemdHost) -> None:
     assert "--dns-ttl 7" in status
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_another_data_directory_keeps_the_key_until_a_reset(host: SystemdHost) -> None:
     launch(host, *NO_DOCKER, "--join", TOKEN)
     run(host, "weave", "stop")
@@ -361,6 +367,7 @@ def is_connected(host: SystemdHost) -> bool:
     return "established encrypted" in host.run("weave", "status", "connections")
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
     host: SystemdHost, old_weave: str, tmp_path: Path
 ) -> None:
@@ -394,6 +401,7 @@ def test_upgrade_from_0_6_0_loses_no_packets_and_a_downgrade_stays_encrypted(
     eventually(lambda: "mtu 1300" in host.run("ip", "link", "show", "weave"))
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_upgrade_of_a_0_6_0_daemon_without_systemd_needs_the_password_once(host: SystemdHost, old_weave: str) -> None:
     run(host, old_weave, "launch", *NO_DOCKER, "--no-restart", "--nickname", "shop", "--password", PASSWORD)
     assert "its key is not saved" in host.do("weave", "upgrade").stderr

@@ -17,9 +17,10 @@ from tests.docker.image_world import BUILD_TIMEOUT_S, ROOT
 from tests.docker.swarm_world import SwarmHost, Switch
 from tests.docs.examples import FENCE
 from tests.support.busybox import IMAGE
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
 from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.nightly("another mode of Docker or of the launch"), *requirements]
 PLUGIN = "weavenet/net-plugin"
 NETWORK = "across"
 COUNT = 3

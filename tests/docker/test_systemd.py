@@ -105,6 +105,7 @@ def test_failed_launch_reports_the_cause_and_keeps_the_previous_configuration(ho
     assert host.do("weave", "launch", *NO_DOCKER).returncode == 0, "the previous launch options are kept"
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_no_restart_option_runs_the_agent_outside_the_systemd_unit(host: SystemdHost) -> None:
     launch(host, *NO_DOCKER)
     host.run("systemctl", "stop", "weave")
@@ -156,6 +157,7 @@ def test_unit_restart_keeps_the_helper_processes_and_unit_stop_kills_them(host: 
     assert report(host)["Name"] == NAME[1]
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_unit_file_from_0_1_0_still_works_and_is_reported_by_doctor(host: SystemdHost) -> None:
     (host.disk / "etc/default/weave").write_text(f"WEAVE_ARGS={' '.join(NO_DOCKER)}\n")
     copied = host.disk / "etc/systemd/system/weave.service"
@@ -185,6 +187,7 @@ def test_custom_unit_can_run_weave_launch_at_boot(host: SystemdHost, name: str, 
         assert report(host)["Name"] == NAME[1]
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_launch_without_a_unit_prints_working_commands_to_install_it(host: SystemdHost) -> None:
     (host.disk / "units/weave.service").unlink()
     host.run("systemctl", "daemon-reload")
@@ -201,6 +204,7 @@ def test_launch_without_a_unit_prints_working_commands_to_install_it(host: Syste
     assert is_enabled(host)
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_package_removal_stops_and_disables_the_unit(host: SystemdHost) -> None:
     for is_running in (True, False):
         launch(host, *NO_DOCKER)
@@ -213,6 +217,7 @@ def test_package_removal_stops_and_disables_the_unit(host: SystemdHost) -> None:
         assert list((host.disk / "etc/weave").iterdir()) == []
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_agent_with_custom_directories_or_netns_does_not_use_the_unit(host: SystemdHost) -> None:
     directories = ("WEAVE_RUNTIME_DIR=/run/lab", "WEAVE_DATA_DIR=/run/data")
     launch(host, *NO_DOCKER, env=directories)

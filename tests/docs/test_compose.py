@@ -17,13 +17,14 @@ import yaml
 from tests.docs import proxy_images
 from tests.docs.compose_guide import LAPTOP, Guide, blocks, compose_guide
 from tests.docs.example_runner import DOCS
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import FENCE
 from tests.docs.home_network import ADDRESSES, SERVER
 from tests.support import conda_forge
 from tests.support.docker_host import eventually
 from tests.support.download_cache import UnavailableError
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 SPREADING, UPDATES, STORAGE, TOOLS = "compose.md", "compose-update.md", "compose-storage.md", "compose-tools.md"
 SPREAD, RENAME = "Spread a project", "Rename a host"
 REMOVE, UNINSTALLED = "Remove a project", "Remove a placement without weavenet"

@@ -16,11 +16,12 @@ import pytest
 
 from tests.docker.versions.compose_directory import IDLE, POSTGRES
 from tests.docs.compose_guide import Guide, compose_guide
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.home_network import ACME, ADDRESSES, SERVER
 from tests.support.applications import applications_image
 from tests.support.docker_host import eventually
 
+pytestmark = [pytest.mark.nightly("slow moves of data, with faults"), *requirements]
 HOME, THIRD = "home1", "home2"
 AT_HOME, ON_SERVER = "home1=db home2=web vps=", "home1= home2=web vps=db"
 SEND = f"weave compose-up --send-to {ADDRESSES[SERVER]}:shop {ON_SERVER}"

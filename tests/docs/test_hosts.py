@@ -13,13 +13,14 @@ from pathlib import Path
 import pytest
 
 from tests.docs.example_runner import DOCS, run_example
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import examples
 from tests.docs.home_network import network_without_docker
 from tests.docs.machines import HOSTS, Shell
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE = DOCS / "how-to" / "hosts.md"
 APART_S = 20.0
 """How long separated groups are watched. A restarted agent dials the addresses that it remembers well within this."""

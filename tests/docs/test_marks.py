@@ -10,6 +10,7 @@ import pytest
 from tests.docs.example_runner import DOCS, ROOT
 from tests.docs.examples import FENCE, examples, output_matches
 
+pytestmark = pytest.mark.quick
 HOST = r"\b(?:host\d|home\d|vps\d?|laptop)\b"
 PAGE = """
 # A page

@@ -10,11 +10,12 @@ from contextlib import ExitStack
 import pytest
 
 from tests.docs.example_runner import DOCS, run_page
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.machines import Machines, Shell
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE = DOCS / "how-to" / "multicast.md"
 MAINTAINER_SCRIPTS = """
 mkdir -p /run

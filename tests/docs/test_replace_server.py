@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 
 from tests.docs.example_runner import DOCS
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import Example, examples
 from tests.docs.home_network import ADDRESSES, SERVER, HomeNetwork, network_without_docker
 from tests.docs.machines import Shell
 from tests.docs.tutorial_reader import follow
 from tests.support.namespace_machine import eventually
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE, SECTION = DOCS / "how-to" / "hosts.md", "Replace the server"
 NEW_SERVER, HOMES = "vps2", ("home1", "home2")
 ALL_ADDRESSES = {**ADDRESSES, NEW_SERVER: "203.0.113.6"}

@@ -13,13 +13,14 @@ import pytest
 
 from tests.docs import proxy_images
 from tests.docs.example_runner import DOCS, run_example
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import FENCE, examples
 from tests.docs.machines import Machines, Shell
 from tests.support.busybox import busybox_image
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 SHOP = """hostname >/www/host; echo 'orders 1' >/www/metrics
 trap 'sleep 6; exit' TERM; httpd -f -p 80 -h /www & wait"""
 """A web server that keeps serving for a while after its stop signal."""

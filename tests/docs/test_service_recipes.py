@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.example_runner import DOCS
-from tests.docs.example_runner import pytestmark as pytestmark
+from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import examples
 from tests.docs.home_network import ACME, ADDRESSES, SERVER, HomeNetwork, home_network
 from tests.docs.tutorial_reader import follow
@@ -19,6 +19,7 @@ from tests.support import debian_root
 from tests.support.applications import applications_image
 from tests.support.docker_host import eventually
 
+pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE, SECTION = DOCS / "how-to" / "services.md", "Forward ports between a server and a home"
 NAS, PLAYERS = "192.168.1.20", 20
 GAME = """

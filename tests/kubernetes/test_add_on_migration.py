@@ -28,6 +28,8 @@ from tests.support.download_cache import UnavailableError
 from tests.support.namespace_machine import eventually
 from tests.support.privileges import why_unprivileged
 
+pytestmark = pytest.mark.nightly("needs a second Kubernetes cluster")
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigratingCluster]:

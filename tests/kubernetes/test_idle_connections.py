@@ -7,12 +7,15 @@ import os
 import socket
 from pathlib import Path
 
+import pytest
+
 from datapath.bpf import syscall, tc_filters
 from datapath.netns import run_in
 from tests.kubernetes.add_on import NetworkedCluster
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.pods import RESPONSE_TIMEOUT_S, Pod, http_get, pod, ready_pods, service
 
+pytestmark = pytest.mark.nightly("floods of packets or connections")
 CAPACITIES = 10
 IDLE_PORT = 6379
 BUSY_PORTS = range(7000, 7040)

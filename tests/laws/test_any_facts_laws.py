@@ -73,6 +73,7 @@ from tests.unit.core.busy_host import DOMAIN, BusyHost
 from tests.unit.core.golden.record import CONTAINER, LABELS, LOCAL, PROJECT
 from tests.unit.core.playbook import HIGH, LOW, ME
 
+pytestmark = pytest.mark.system
 RANGE = "10.32.0.0/24"
 BASE = address_of("10.32.0.0")
 WEB = address_of("10.32.0.200")
@@ -214,6 +215,7 @@ KINDS_OF_FACTS = pytest.mark.parametrize("kind", KINDS.values(), ids=NAMES.get)
 ANY_FACT = st.sampled_from([change for kind in KINDS.values() for change in variants(kind)])
 
 
+@pytest.mark.nightly("thousands of cases; run them after a change to core/facts")
 @KINDS_OF_FACTS
 def test_malformed_fact_from_a_peer_does_not_crash_the_agent(kind: type[Body]) -> None:
     host = BusyHost()
@@ -223,6 +225,7 @@ def test_malformed_fact_from_a_peer_does_not_crash_the_agent(kind: type[Body]) -
         host.send_typical_requests()
 
 
+@pytest.mark.nightly("thousands of cases; run them after a change to core/facts")
 @KINDS_OF_FACTS
 def test_malformed_fact_of_an_own_previous_incarnation_does_not_crash_the_agent(kind: type[Body]) -> None:
     host = BusyHost()

@@ -35,6 +35,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
 from tests.laws.compose_model import ANONYMOUS, NETWORK, ModelHost
 
+pytestmark = pytest.mark.system
 HOSTS = "abc"
 LOST = "xyz"
 """The letters of the machines that others have replaced."""

@@ -33,6 +33,7 @@ from tests.laws.compose_model import ANONYMOUS, NETWORK
 from tests.laws.transfer_model import Line, ModelRunner, Records, TransferHost
 from tests.unit.adapters.command.compose.situations import situation
 
+pytestmark = pytest.mark.system
 SOURCES = ("shop_data", ANONYMOUS, "/srv/db", "/shop/app.sqlite")
 FAULTS = ("kill", "power cut", "interrupt", "cut line", "full disk", "compose up", "corruption")
 SOURCE, TARGET = 0, 1
@@ -240,6 +241,7 @@ def test_compose_cannot_detach_a_received_anonymous_volume() -> None:
     check_each_step(ANONYMOUS, "compose up", returns=True, first=SOURCE)
 
 
+@pytest.mark.nightly("slow moves of data, with faults")
 @pytest.mark.parametrize("storage", SOURCES)
 def test_all_kinds_of_moves_survive_a_fault_at_each_step(storage: str) -> None:
     for fault, returns, first in itertools.product(FAULTS, (False, True), (SOURCE, TARGET)):
@@ -274,5 +276,6 @@ def test_a_sample_of_histories_with_repeated_faults_keeps_the_data() -> None:
     check_histories(10)
 
 
+@pytest.mark.nightly("slow moves of data, with faults")
 def test_all_kinds_of_histories_with_repeated_faults_keep_the_data() -> None:
     check_histories(300)

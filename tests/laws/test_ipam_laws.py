@@ -19,6 +19,7 @@ from core.ipam.ring.space_grants import SpaceGrants
 from core.types import Address, Cidr, PeerName
 from tests.laws.ipam_cluster import Cluster, Host
 
+pytestmark = pytest.mark.system
 SEEDS = range(40)
 STEPS = 400
 UNIVERSE = "10.32.0.0/27"
@@ -87,6 +88,7 @@ def run(seed: int, universe: str = UNIVERSE) -> Cluster:
     return cluster
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_address_is_owned_by_two_hosts_or_leased_twice(seed: int) -> None:
     run(seed)

@@ -40,6 +40,7 @@ from core.types import PeerName
 from crdt.fact import Delta, Origin
 from tests.laws.wire_strategies import DELTAS, MESSAGES, VALUES
 
+pytestmark = pytest.mark.system
 INTEGERS = st.integers(-(1 << 63), (1 << 64) - 1) | st.integers(-(1 << 130), 1 << 130)
 # Python represents file names that are not valid UTF-8 with surrogates.
 TEXTS = st.text(st.characters(exclude_categories=[]), max_size=8)

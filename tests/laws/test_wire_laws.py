@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import msgpack
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ def test_delta_survives_an_encode_and_decode_round_trip(delta: Delta) -> None:
     assert wire.decode_delta(wire.encode_delta(delta)) == delta
 
 
+@pytest.mark.system
 @given(MESSAGES, st.data())
 @settings(max_examples=600, deadline=None)
 def test_frame_with_flipped_bits_is_rejected_or_decodes_to_a_valid_message(
@@ -58,12 +60,14 @@ def test_truncated_frame_is_rejected_with_peer_fault(message: Message, data: st.
     raise AssertionError("a truncated frame was accepted")
 
 
+@pytest.mark.system
 @given(st.binary(max_size=200) | st.lists(VALUES, max_size=9).map(msgpack.packb))
 @settings(max_examples=600, deadline=None)
 def test_garbage_frame_is_rejected_or_decodes_to_a_valid_message(frame: bytes) -> None:
     assert_rejected_or_valid(frame)
 
 
+@pytest.mark.system
 @given(st.integers(0, 10), st.lists(VALUES, max_size=9))
 @settings(max_examples=600, deadline=None)
 def test_arbitrary_field_values_are_rejected_or_decode_to_a_valid_message(tag: int, values: list[object]) -> None:

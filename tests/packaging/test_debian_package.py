@@ -129,10 +129,12 @@ def newest(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[DockerHost]:
         yield machine
 
 
+@pytest.mark.nightly("a further path of the Debian package")
 def test_the_labs_tutorial_runs_from_the_package_with_the_newest_docker(newest: DockerHost) -> None:
     run_tutorial(newest)
 
 
+@pytest.mark.nightly("a further path of the Debian package")
 def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(newest: DockerHost) -> None:
     def have_run(count: int, *names: str) -> bool:
         return all(newest("docker", "logs", name).count("it runs") == count for name in names)

@@ -34,6 +34,7 @@ from sim.world.names import peer_name
 from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_7_0
 
+pytestmark = pytest.mark.system
 LIMIT = 5
 LIMIT_OF_0_7_0 = 4096
 ME, LINK, AT = PeerName("7e:00:00:00:00:01"), LinkId(1), Instant(0, 0)

@@ -33,6 +33,7 @@ from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_11_0
 from tests.unit.sim.watched import THREE, TWO, A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 NOW_MS, YEAR_MS = 1_800_000_000_000, 365 * 86_400_000
 
 
@@ -123,6 +124,7 @@ def test_hosts_agree_on_the_winner_and_warn_until_the_next_write(kind: str, case
     network.settle()
 
 
+@pytest.mark.quick
 def test_warning_names_the_writers_and_not_the_holders_of_copies(kind: str) -> None:
     network = Network(kind)
     network.write_while_a_is_apart(*PARTITIONS["later change and removal"][0])
@@ -152,6 +154,7 @@ def test_losing_labels_of_a_namespace_can_be_read_and_applied() -> None:
     assert not network.warnings()
 
 
+@pytest.mark.quick
 def test_write_straight_after_a_start_replaces_what_the_host_has_missed_whatever_its_clock(kind: str) -> None:
     network = Network(kind)
     network.do(Kill(B), StepClock(B, -YEAR_MS))
@@ -173,6 +176,7 @@ def network_whose_host_b_has_missed(version: int) -> Network:
     return network
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     ("missed", "waiting", "in_force"),
     [
@@ -191,6 +195,7 @@ def test_write_straight_after_a_start_removes_the_kind_of_policy_that_has_the_na
     assert (network.in_force(), network.warnings(), network.simulation.refused) == (in_force, [], [])
 
 
+@pytest.mark.quick
 def test_write_straight_after_a_start_is_in_the_model_once_with_what_it_replaces() -> None:
     network = network_whose_host_b_has_missed(NAMESPACED)
     network.perform(Start(B), RemovePolicy(B, 1), ApplyPolicy(B, 1, CLUSTER_WIDE), RemovePolicy(B, 1))
@@ -200,6 +205,7 @@ def test_write_straight_after_a_start_is_in_the_model_once_with_what_it_replaces
     assert all(write in removal.must_replace for write in earlier)
 
 
+@pytest.mark.quick
 def test_write_straight_after_a_start_does_not_excuse_a_missing_one_of_another_name(monkeypatch) -> None:
     network = network_whose_host_b_has_missed(NAMESPACED)
     monkeypatch.setattr(PolicyRegistry, "_key_of", lambda _registry, _name: "policy/default/other")

@@ -7,6 +7,7 @@ import pytest
 from sim.generate import draw
 from sim.run import play
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 SEEDS = range(12)
 
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from sim.large_network import LargeNetwork
 
+pytestmark = pytest.mark.system
 SIZE, JOINS = 20, 4
 
 

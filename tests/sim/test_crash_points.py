@@ -14,6 +14,7 @@ from sim.crash_points import crash_points, effect_counts
 from sim.run import Report, play
 from sim.scenario import HostSpec, Scenario, Step
 
+pytestmark = pytest.mark.system
 A, B = HostIndex(0), HostIndex(1)
 SCENARIO = Scenario(
     seed="5",
@@ -36,6 +37,7 @@ SCENARIO = Scenario(
 WORKERS = os.cpu_count() or 1
 
 
+@pytest.mark.nightly("many simulations")
 @pytest.mark.parametrize("host", [A, B])
 def test_no_crash_between_two_effects_violates_an_invariant(host: HostIndex) -> None:
     cases = list(crash_points(SCENARIO, host))

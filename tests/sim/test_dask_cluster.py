@@ -21,6 +21,7 @@ from sim.explore.local_workers import EngineError
 from sim.explore.results import Finding, Lost, find
 from tests.sim.shards_for_tests import FATAL_SEED, run_shard_or_die
 
+pytestmark = pytest.mark.nightly("further third-party programs")
 ROOT = Path(__file__).parents[2]
 PROFILE = "agreement"
 """The profile with the shortest runs. The engine treats all profiles alike."""

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.system
 SEEDS = (3, 8, 20, 24)
 GOLDEN = Path(__file__).parents[1] / "unit" / "sim" / "report" / "golden" / "split.json"
 PROGRAM = """if True:

@@ -26,6 +26,7 @@ from sim.generate import autoscaling
 from sim.run import Run
 from tests.sim.turnover import TIMEOUT_S, Network
 
+pytestmark = pytest.mark.system
 H0, H1, H2, H3, H4, H5 = map(HostIndex, range(6))
 SIZE = 1 << 20
 NOTICE_S = 100

@@ -11,6 +11,7 @@ from sim.checks.expectations import lines_of
 from sim.run import Run
 from sim.scenario import HostSpec, Scenario, Step
 
+pytestmark = pytest.mark.system
 A, B, RELAY, SPARE = map(HostIndex, range(4))
 HOSTS = (
     HostSpec("a", (RELAY, SPARE)),

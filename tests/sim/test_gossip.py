@@ -6,6 +6,7 @@ import pytest
 
 from sim.large_network import LargeNetwork
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 SIZE = 80
 WRITES = 40
 

@@ -36,6 +36,7 @@ from tests.sim.sites import network_of, replica_of
 from tests.support.memory import entry_counts
 from tests.unit.sim.watched import TWO, A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 Round = Callable[[int], tuple[Action, ...]]
 """Returns the actions of the round with a given number."""
 

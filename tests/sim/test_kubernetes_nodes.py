@@ -31,6 +31,8 @@ from sim.world.names import peer_name
 from tests.sim.rare import A, B, C, D, build_scenario
 from tests.support.problems import problem_lines
 
+pytestmark = pytest.mark.system
+
 
 def cluster(count: int, until_s: int, *steps: tuple[int, Action]) -> Scenario:
     return replace(build_scenario(count, until_s, *steps, ring="consensus"), cluster=True)

@@ -37,6 +37,8 @@ from sim.actions import (
 from sim.world.names import peer_name
 from tests.sim.locked_network import DAY_MS, A, B, C, D, E, Network
 
+pytestmark = pytest.mark.system
+
 
 def test_locking_closes_no_connection_and_lists_the_members() -> None:
     network = Network(is_locked=False)

@@ -13,6 +13,7 @@ from sim.scenario import HostSpec
 from sim.world.names import peer_name
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 SERVER_AND_HOME = (HostSpec("server"), *(HostSpec(name, (A,), behind_nat=True, lan="home") for name in ("b", "c")))
 STEP_MS = 200
 

@@ -10,6 +10,7 @@ from sim.actions import Action, BackUp, CutPower, HostIndex, RollBack, Start, Wi
 from sim.run import Run
 from sim.scenario import HostSpec, Scenario, Step
 
+pytestmark = pytest.mark.system
 LOST = HostIndex(1)
 LOST_MS = 20_000
 CASES: dict[str, tuple[Action, ...]] = {

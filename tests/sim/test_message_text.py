@@ -21,6 +21,7 @@ from core.services.health_checks import CheckResult
 from sim import run_seed
 from sim.run import Report
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 MESSAGES: dict[type[Any], tuple[str, ...]] = {
     RetryLater: ("why",),
     AttachmentRecord: ("why",),

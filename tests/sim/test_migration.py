@@ -18,6 +18,8 @@ from sim.migration import UNIVERSE, migrate
 from sim.world.names import peer_name
 from sim.world.world import World
 
+pytestmark = pytest.mark.nightly("a whole migration from Weave Net")
+
 
 def test_migration_neither_changes_nor_duplicates_an_address() -> None:
     steps = sum((Counter(migrate(seed)) for seed in range(8)), Counter())

@@ -19,6 +19,7 @@ from sim.scenario_file import load
 from sim.world.names import peer_name
 from tests.sim.rare import A, B, build_scenario
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 HOSTS = 4
 ADDRESSES = ("10.2.1.7/24", "10.2.1.8/24")
 FAULTS_START_MS, FAULTS_END_MS = 15_000, 150_000

@@ -11,6 +11,7 @@ from tests.mutants import __main__ as command
 from tests.mutants.mutant import Edit, Mutant, mutants
 from tests.mutants.trial import attempt
 
+pytestmark = pytest.mark.nightly("many simulations")
 SEEDS_MAX = 60
 QUICK = (
     "publish-before-durable",

@@ -16,6 +16,8 @@ from sim.actions import Attach, CutPower, Expose, Heal, Kill, RemovePeers, SetNe
 from tests.sim.named_networks import COLLIDING, PROXY, SHOP, Network
 from tests.unit.sim.watched import THREE, A, B, C
 
+pytestmark = pytest.mark.system
+
 
 def test_hosts_with_a_slot_create_one_network_during_a_partition() -> None:
     network = Network()

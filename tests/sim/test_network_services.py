@@ -34,6 +34,7 @@ from sim.world.endpoint_checks import EXTERNAL_SERVER
 from tests.sim.named_networks import COLLIDING, PROXY, SHOP, Network
 from tests.unit.sim.watched import A, B, C
 
+pytestmark = pytest.mark.system
 SITE = ServiceSet("site", "export", "8080", (), ("web:80",), network=SHOP)
 NAS = ServiceSet("nas", "import", "", (), (f"{EXTERNAL_SERVER}:80",), network=SHOP)
 BY_ADDRESS = "10.61.220.1/22"

@@ -20,6 +20,7 @@ from sim.scenario import HostSpec
 from sim.world.names import peer_name
 from tests.unit.sim.watched import THREE, TWO, A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 DETECTION_S = 8
 """The longest that an idle link takes to be reported as down."""
 

@@ -14,6 +14,7 @@ from tests.support.problems import problem_lines
 from tests.unit.sim.lossless import LosslessNetwork
 from tests.unit.sim.watched import THREE, TWO, A, B
 
+pytestmark = pytest.mark.system
 IS_LONG = bool(os.environ.get("WEAVE_TEST_LONG"))
 """Set by `make test-passwords`."""
 CHANGES = [("none", "new"), ("first", "new"), ("first", "none")]

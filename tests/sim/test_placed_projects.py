@@ -29,6 +29,7 @@ from sim.faults.docker_plugin import JOB, StartPluginContainer, StopPluginContai
 from sim.faults.projects import DATABASE, NETWORK, PROJECT, WEB
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 NAME = f"@{DATABASE}.{NETWORK}."
 
 

@@ -19,6 +19,7 @@ from tests.sim.sites import is_direct, network_of, reconfigure, replica_of, run_
 from tests.support.releases import VERSION_0_11_0
 from tests.unit.sim.watched import SimulatedNetwork
 
+pytestmark = pytest.mark.system
 ONE, TWO, HOME = map(HostIndex, range(3))
 PUBLIC = nat_address_of(TWO)
 

@@ -45,6 +45,7 @@ from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_7_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 D = HostIndex(3)
 PURGE_MS = 40_000
 PURGED_MS = 4 * PURGE_MS

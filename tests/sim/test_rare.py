@@ -11,6 +11,7 @@ from sim.explore.coverage import FORBIDDEN_MARKS
 from sim.run import play
 from tests.sim.rare import RARE, SEEDS, UNIT
 
+pytestmark = pytest.mark.system
 TESTS = Path(__file__).parents[1] / "unit"
 
 

@@ -16,6 +16,7 @@ from core.types import Instant
 from sim.explore.campaign import run_seed
 from sim.recording import Replay
 
+pytestmark = pytest.mark.nightly("slow tests of the simulator's tools")
 QUERY_INTERVAL = 7
 """The number of replayed steps between status queries. The recorded replica did not receive these queries."""
 

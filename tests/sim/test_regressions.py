@@ -9,6 +9,7 @@ import pytest
 from sim.run import play
 from sim.scenario_file import load
 
+pytestmark = pytest.mark.system
 FILES = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 
 

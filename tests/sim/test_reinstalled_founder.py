@@ -31,6 +31,7 @@ from sim.actions import (
 from sim.scenario import HostSpec
 from tests.sim.turnover import Network
 
+pytestmark = pytest.mark.system
 H0, H1, H2 = map(HostIndex, range(3))
 BOTH_NAMES = pytest.mark.parametrize("renamed", [False, True], ids=["same name", "new name"])
 

@@ -40,6 +40,7 @@ from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_10_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 D = HostIndex(3)
 WITH_TOKENS = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A,)))
 PURGE_MS = 8_000

@@ -13,6 +13,7 @@ from sim.scenario import HostSpec
 from tests.sim.named_networks import SHOP, Network
 from tests.unit.sim.watched import A, B, C
 
+pytestmark = pytest.mark.system
 HOSTS = (HostSpec("server", plugin=True), *(HostSpec(name, (A,), behind_nat=True) for name in ("home", "stale")))
 NAMESPACE = json.dumps({"kind": "Namespace", "metadata": {"name": "shop", "labels": {"tier": "front"}}})
 

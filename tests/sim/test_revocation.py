@@ -36,6 +36,7 @@ from sim.actions import (
 from sim.world.names import peer_name
 from tests.sim.locked_network import DAY_MS, A, B, C, D, E, Network
 
+pytestmark = pytest.mark.system
 LATER = "after it was revoked"
 
 

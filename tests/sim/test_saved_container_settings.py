@@ -24,6 +24,7 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import CrashPlan, Host
 
+pytestmark = pytest.mark.system
 WEB = "ab" * 32
 STEP_US = 10_000
 TIMEOUT_US = 30_000_000

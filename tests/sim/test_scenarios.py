@@ -14,6 +14,7 @@ import pytest
 from sim.run import play
 from sim.scenario_file import load
 
+pytestmark = pytest.mark.system
 DIRECTORY = Path(__file__).parent / "scenarios"
 SCENARIOS = {path.stem: load(path.read_text("utf-8")) for path in sorted(DIRECTORY.glob("*.json"))}
 RELEASED = sorted(DIRECTORY.with_name("released").glob("*.json"))

@@ -9,6 +9,7 @@ from sim.explore.campaign import Campaign, explore
 from sim.explore.coverage import Tally
 from tests.sim.rare import RARE, UNIT
 
+pytestmark = pytest.mark.nightly("many simulations")
 SEEDS = (*range(90), 246)
 """The last seed generates a rare fault: NAT mappings that expire."""
 TAKEOVER_SEEDS = range(24)

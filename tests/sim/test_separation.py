@@ -34,6 +34,7 @@ from tests.sim.sites import reconfigure, replica_of, run_release, status_of
 from tests.support.releases import VERSION_0_11_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 E = HostIndex(4)
 
 

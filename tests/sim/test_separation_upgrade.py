@@ -12,6 +12,7 @@ from tests.sim.sites import run_release, status_of
 from tests.support.releases import VERSION_0_11_0, VERSION_0_12_0
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.nightly("a release before the previous one")
 ALL = (A, B, C, D)
 
 

@@ -53,6 +53,7 @@ from tests.support.released_agent import Release
 from tests.support.releases import VERSION_0_8_0
 from tests.unit.sim.watched import SimulatedNetwork
 
+pytestmark = pytest.mark.system
 TWO_SITES = (*HOME, HostSpec("far", (VPS,), behind_nat=True, lan="office"))
 TWO_NETWORKS = (*TWO_SITES, HostSpec("stranger", universe="none", lan="office", also_at=(ANN,)))
 """A host of another network is on the LAN of `far`, and has the address that `ann` has at home."""

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from sim.run import play, run_seed
 from sim.scenario import Scenario
 from sim.scenario_file import dump, load
 from sim.shrink import kind_of, shrink
 from tests.sim import planted
 
+pytestmark = pytest.mark.nightly("slow tests of the simulator's tools")
 SEEDS_MAX = 60
 STEPS_MAX = 6
 

@@ -28,6 +28,7 @@ from sim.scenario import HostSpec
 from tests.sim.named_networks import PROXY, SHOP, Network
 from tests.unit.sim.watched import TWO, A, B, C
 
+pytestmark = pytest.mark.system
 SERVER, HOME = HostSpec("server", plugin=True), HostSpec("home", (A,), plugin=True)
 EPHEMERAL = replace(HOME, ephemeral_ms=120_000)
 WEAVE = ""

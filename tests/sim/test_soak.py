@@ -12,6 +12,7 @@ import pytest
 from sim.explore.local_workers import Workers
 from tests import soak
 
+pytestmark = pytest.mark.nightly("many simulations")
 BUGGY_WORKER = """
 import runpy, sys
 from tests.sim import planted

@@ -22,6 +22,7 @@ from sim.world.packets import EVERYBODY, Arp
 from tests.sim.rare import hosts
 from tests.support.released_agent import FULL_MESH_RELEASE, Release
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 COUNT = 7
 
 

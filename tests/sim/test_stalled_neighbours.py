@@ -15,6 +15,7 @@ from sim.scenario import Scenario, Step
 from sim.world.host import Host
 from tests.sim.rare import hosts
 
+pytestmark = pytest.mark.nightly("large or long simulations")
 STALL_S = 45
 STEP_US = 100_000
 

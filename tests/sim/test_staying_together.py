@@ -25,6 +25,7 @@ from tests.sim.operators import STAR, D, forget, joined, printed, problems_of, r
 from tests.sim.sites import reconfigure
 from tests.unit.sim.watched import A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.system
 SERVER_AND_HOME = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True))
 
 

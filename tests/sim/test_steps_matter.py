@@ -24,6 +24,7 @@ from sim.scenario import HostSpec, Scenario, Step
 from sim.simulation import Simulation
 from tests.unit.sim.watched import THREE, TWO, A, B, C
 
+pytestmark = pytest.mark.nightly("slow tests of the simulator's tools")
 STEP_MS, SETTLE_US = 5_000, 90_000_000
 POLICY = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
 WEB, DB = do.Attach(A, "web"), do.Attach(B, "db")

@@ -13,6 +13,7 @@ from sim.actions import AllocateAddresses, Heal, HostIndex, Split, StepClock, Su
 from sim.expected.state import Violation
 from tests.sim.turnover import TIMEOUT_S, Network
 
+pytestmark = pytest.mark.system
 H0, H1 = HostIndex(0), HostIndex(1)
 
 

@@ -26,6 +26,7 @@ from sim.scenario import Scenario
 from sim.world.names import peer_name
 from tests.sim.rare import A, B, C, D, build_scenario
 
+pytestmark = pytest.mark.system
 E, F = HostIndex(4), HostIndex(5)
 SEEDS = range(*map(int, os.environ.get("SEEDS", "0:1").split(":")))
 

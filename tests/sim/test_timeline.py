@@ -6,12 +6,16 @@ from itertools import count
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
+import pytest
+
 from sim.generate import draw
 from sim.report.picture.page import html_page
 from sim.report.recorder import record_run
 from sim.report.run_log import RunLog
 from sim.report.transcript import transcript
 from tests.sim import planted
+
+pytestmark = pytest.mark.nightly("slow tests of the simulator's tools")
 
 
 def first_failure() -> RunLog:

@@ -14,6 +14,7 @@ from sim.run import play
 from sim.scenario_file import load
 from tests.docs.examples import output_matches, varying_of
 
+pytestmark = pytest.mark.nightly("a long guide")
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial"
 BLOCK = re.compile(r"```python\n(.*?)```\n(?:\n((?:<!--[^\n]*\n)*)```text\n(.*?)```\n)?", re.DOTALL)
 

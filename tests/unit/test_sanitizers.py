@@ -27,7 +27,10 @@ const char *__ubsan_default_options(void) { return "abort_on_error=1"; }
 int main(int count, char **words) { begin((long *)words - 1); }
 """
 """The programs' entry point expects the initial process stack, on which `argc` directly precedes `argv`."""
-pytestmark = pytest.mark.skipif(shutil.which("gcc") is None, reason="THE C CODE IS NOT SANITIZED: there is no gcc")
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(shutil.which("gcc") is None, reason="THE C CODE IS NOT SANITIZED: there is no gcc"),
+]
 
 
 def test_sleeve_library_passes_its_tests_under_asan_and_ubsan(tmp_path: Path) -> None:

@@ -18,6 +18,9 @@ from tests.support.download_cache import UnavailableError
 from tests.support.namespace_machine import ClusterMachine
 
 DOCKERS = ("installed", "newest")
+OLDER_DOCKER = pytest.mark.nightly("the older Docker")
+NEWEST_AND_NIGHTLY_OLDER = (pytest.param("installed", marks=OLDER_DOCKER), "newest")
+"""`DOCKERS` as the parameters of a fixture."""
 
 
 class InstalledDockerHost(DockerHost):

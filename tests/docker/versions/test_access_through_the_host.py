@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS, docker_host
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER, docker_host
 from tests.docker.versions.docker_pair import address_of
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
@@ -18,7 +18,7 @@ SERVER = ("sh", "-c", "mkdir /www; echo hello >/www/index.html; exec httpd -f -p
 CONFIG_FILE = "/etc/docker/daemon.json"
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def host(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
     with docker_host(request.param, tmp_path_factory.mktemp("access")) as host:
         host("sh", "-ec", f"ip link add eth0 type veth; ip addr add {UPLINK}/30 dev eth0; ip link set eth0 up")

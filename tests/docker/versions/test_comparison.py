@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.comparison.containers import DOCKER_SOCKET, running_containers
 from tests.docker.versions.comparison.deployment import (
     LAYOUTS,
@@ -47,7 +47,7 @@ def projects() -> Projects:
     return load(Path(OTHER_DIRECTORY or Path(__file__).with_name("comparison") / "projects"))
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def docker(request: pytest.FixtureRequest) -> str:
     return request.param
 

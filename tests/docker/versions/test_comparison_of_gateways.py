@@ -13,10 +13,11 @@ import pytest
 
 from adapters.shared.docker.gateway_bridge import HOST_BINDING, IPV6, MASQUERADE, MTU
 from tests.docker.versions.both_dockers import unstarted_host
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 
+pytestmark = [pytest.mark.nightly("further variants of a Compose project"), requirements]
 PUBLIC = "198.18.9.1"
 WEB = {"image": IMAGE, "command": ["httpd", "-f", "-h", "/www"], "stop_signal": "SIGKILL"}
 

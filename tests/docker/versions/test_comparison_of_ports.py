@@ -16,7 +16,7 @@ from contextlib import ExitStack
 import pytest
 
 from datapath.netns import run_in
-from tests.docker.versions.both_dockers import DOCKERS, docker_host
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER, docker_host
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
@@ -134,7 +134,7 @@ def is_answered(client: socket.socket, server: socket.socket) -> bool:
     return False
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def host(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
     with docker_host(request.param, tmp_path_factory.mktemp("ports")) as host:
         script = f"""ip netns add client; ip link add lan0 up type veth peer name eth0 netns client

@@ -12,17 +12,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.docker_pair import Pair, docker_pair, remove_containers
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support.applications import applications_image
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.waiting import eventually_equal
 
+pytestmark = [pytest.mark.nightly("further third-party programs"), requirements]
 FILES, DIRECTORY = Path(__file__).with_name("compose"), "/run/compose"
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     image = applications_image()
     files = subprocess.check_output(("tar", "-cC", FILES, "."))

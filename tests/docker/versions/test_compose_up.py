@@ -6,6 +6,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 import yaml
 
 from tests.docker.versions.compose_directory import IDLE, POSTGRES, Directory, on_both
@@ -54,6 +55,7 @@ def test_postgresql_keeps_its_rows_behind_an_nginx_that_resolves_once(pair: Pair
     assert b.host.running() == ["shop-admin-1", "shop-web-1"]
 
 
+@pytest.mark.nightly("further variants of a Compose project")
 def test_services_wait_for_a_job_on_another_host_unless_they_run_unchanged(pair: Pair) -> None:
     completed = {"condition": "service_completed_successfully"}
     job = {"image": IMAGE, "command": ["sh", "-c", "echo run"]}
@@ -81,6 +83,7 @@ def test_services_wait_for_a_job_on_another_host_unless_they_run_unchanged(pair:
     assert "web not started" in b.refusal("echo WORD=other >web.env; weave compose-up --timeout 0")
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_a_project_of_0_9_0_is_taken_over_without_root_and_no_habit_starts_a_second_database(pair: Pair) -> None:
     a, b = on_both(pair, "old", {"db": IDLE | {"volumes": ["/data"]}, "web": IDLE | {"links": ["db:store"]}})
     for directory, other in ((a, "web"), (b, "db")):
@@ -105,6 +108,7 @@ def test_a_project_of_0_9_0_is_taken_over_without_root_and_no_habit_starts_a_sec
     assert b.host.running() == ["old-web-1"]
 
 
+@pytest.mark.nightly("slow moves of data, with faults")
 def test_a_conversion_survives_errors_and_a_kill_and_is_undone_without_the_agent(pair: Pair) -> None:
     db = IDLE | {"volumes": ["/data"], "networks": {"default": {"aliases": ["store"]}}}
     a = Directory(pair, 0, "solo", {"db": db, "sidecar": IDLE | {"network_mode": "service:db"}})

@@ -28,6 +28,7 @@ def rows(directory: Directory, statement: str = "SELECT 1") -> str:
     return directory(f"{PSQL} '{statement}' >&2; {PSQL} 'SELECT count(*) FROM orders'")
 
 
+@pytest.mark.nightly("slow moves of data, with faults")
 def test_postgresql_keeps_its_rows_through_a_correction_a_move_and_a_move_back(pair: Pair) -> None:
     db = {
         "image": "applications",
@@ -89,6 +90,7 @@ STARTS = {
 }
 
 
+@pytest.mark.nightly("further variants of a Compose project")
 @pytest.mark.parametrize("way", STARTS)
 def test_a_project_that_was_started_with_options_is_converted_only_with_them(pair: Pair, way: str) -> None:
     start, remedy = STARTS[way]

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shlex
 
+import pytest
+
 from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, install_previous, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
 from tests.docker.versions.docker_pair import Pair
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.docker.versions.remote_shell import install_remote_shell
 from tests.support.releases import VERSION_0_12_0
 
+pytestmark = [pytest.mark.nightly("slow moves of data, with faults"), requirements]
 AWKWARD = '/var/lib/closed/it\'s, "a" `b`'
 """The user cannot enter its parent."""
 AS_USER = "HOME=/tmp setpriv --reuid=4321 --regid=$(stat -c %g /run/docker.sock) --clear-groups"

@@ -10,13 +10,14 @@ from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, Directory, 
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
 from tests.docker.versions.docker_pair import Pair, address_of
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support import debian_root
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
 from tests.support.releases import VERSION_0_10_0, VERSION_0_11_0
 
+pytestmark = [pytest.mark.nightly("further variants of a Compose project"), requirements]
 REGISTRY = "127.0.0.1:5000"
 REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
 

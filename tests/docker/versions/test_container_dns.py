@@ -11,7 +11,7 @@ import pytest
 
 from core.containers.names import GENERATED
 from core.defaults import DNS_SERVER, DOCKER_DNS_SERVER
-from tests.docker.versions.both_dockers import DOCKERS, docker_host
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER, docker_host
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
@@ -57,7 +57,7 @@ NAMING_RULE = (
 )
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
     directory = tmp_path_factory.mktemp("dns")
     with docker_host(request.param, directory) as host:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from core.defaults import DNS_SERVER
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.docker_pair import (
     EXTERNAL,
     LARGE_COUNT,
@@ -50,7 +50,7 @@ for path in pathlib.Path("/proc").glob("[0-9]*/cmdline"):
 """Kills the processes of the test host, which has its own PID namespace, that run these modules."""
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     with docker_pair(request.param, tmp_path_factory.mktemp("relay")) as pair:
         yield pair
@@ -180,6 +180,7 @@ def test_the_proxy_forwards_to_the_servers_of_a_container(pair: Pair) -> None:
     eventually_equal(lambda: here("docker", "exec", "app", "hostname", "-i"), "10.47.0.7")
 
 
+@pytest.mark.nightly("further variants of a Compose project")
 def test_names_survive_restarts_and_docker_answers_when_our_processes_are_gone(pair: Pair) -> None:
     here, there = pair
     db = start(there, "db")
@@ -219,6 +220,7 @@ def test_names_survive_restarts_and_docker_answers_when_our_processes_are_gone(p
     eventually_equal(lambda: lookup(here, "app", "db"), [db])
 
 
+@pytest.mark.nightly("further variants of a Compose project")
 def test_a_busy_container_resolves_external_names_after_a_live_restore(pair: Pair) -> None:
     _, host = pair
     host.stop_docker()
@@ -232,6 +234,7 @@ def test_a_busy_container_resolves_external_names_after_a_live_restore(pair: Pai
     eventually_equal(lambda: lookup(host, "busy", "outside.example"), [EXTERNAL])
 
 
+@pytest.mark.nightly("further variants of a Compose project")
 def test_the_network_is_replaced_after_a_change_of_the_range(pair: Pair) -> None:
     here, _ = pair
     start(here, "old")

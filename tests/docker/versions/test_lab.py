@@ -47,6 +47,7 @@ def with_dockerd(machine: DockerHost, script: str) -> tuple[str, ...]:
     return ("sh", "-c", 'PATH=/opt/fake:$PATH exec "$@"', "sh")
 
 
+@pytest.mark.nightly("a long guide")
 def test_tutorial_leaves_the_machines_docker_and_agent_unchanged(machine: DockerHost) -> None:
     run_tutorial(machine)
 

@@ -19,7 +19,7 @@ from core.networks.claims import candidates
 from core.types import subnet_of
 from datapath.devices.gratuitous_arp import ANNOUNCEMENTS, ETHERTYPE_ARP, announcement
 from datapath.netns import run_in
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.docker_pair import Pair, address_of, docker_pair, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docs import proxy_images
@@ -33,7 +33,7 @@ NETWORK = {"driver": "weavenet", "ipam": {"driver": "null"}}
 GROUP, PORT = "239.1.2.3", 5000
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     with docker_pair(request.param, tmp_path_factory.mktemp("named"), "--share-labels=traefik.") as pair:
         yield pair

@@ -104,6 +104,7 @@ def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None
         assert {item["verdict"] for item in findings if item["what"] == "firewall"} == {"ok"}, findings
 
 
+@pytest.mark.nightly("other versions of the Python libraries")
 def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
     args = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
     result = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *args, timeout_s=900)

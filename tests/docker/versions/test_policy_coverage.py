@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.docker_pair import EXTERNAL, PRIVATE, address_of, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.policy_lab import (
@@ -37,7 +37,7 @@ TALK = f"busybox syslogd -n -R {ELSEWHERE}:{SYSLOG_PORT} & while :; do echo .; s
 """Sends a datagram with its first argument every 10 ms."""
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PolicyLab]:
     with policy_lab(request.param, tmp_path_factory.mktemp("coverage")) as lab:
         lab.servers.start(lab.outside, (SYSLOG_PORT,))
@@ -188,6 +188,7 @@ def test_no_datagram_escapes_at_a_start_or_while_networks_change(lab: PolicyLab)
     eventually(lambda: not has_hold(host))
 
 
+@pytest.mark.nightly("starts many real agents")
 @pytest.mark.parametrize("step", ["hold", "port", "programs"])
 @pytest.mark.parametrize("ending", ["kill", "stop"])
 def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, step: str, ending: str) -> None:

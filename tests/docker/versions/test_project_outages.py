@@ -16,13 +16,14 @@ import pytest
 from tests.docker.versions.compose_directory import Directory, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.docker_pair import ADDRESSES, Pair, reboot
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support.applications import applications_image
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import eventually
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually_contains
 
+pytestmark = [pytest.mark.nightly("further variants of a Compose project"), requirements]
 DATABASE = """PATH=/usr/lib/postgresql/15/bin:$$PATH
 if [ ! -d $$PGDATA ]; then
     echo right >/tmp/password

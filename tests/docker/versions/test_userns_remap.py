@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.docker.image_world import agent_image
 from tests.docker.versions.both_dockers import docker_host
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.root_host import PRODUCT
+
+pytestmark = [pytest.mark.nightly("another mode of Docker or of the launch"), requirements]
 
 
 def test_the_agent_runs_in_a_container_and_commands_wait_for_its_restart(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from itertools import product
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.policy_lab import (
     PolicyLab,
@@ -43,7 +43,16 @@ KINDS = (
 )
 
 
-@pytest.fixture(scope="module", params=[*DOCKERS, *(f"{docker}-unproxied" for docker in DOCKERS)])
+@pytest.fixture(
+    scope="module",
+    params=[
+        *NEWEST_AND_NIGHTLY_OLDER,
+        *(
+            pytest.param(f"{docker}-unproxied", marks=pytest.mark.nightly("Docker without its userland proxy"))
+            for docker in ("installed", "newest")
+        ),
+    ],
+)
 def lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PolicyLab]:
     docker, _, mode = request.param.partition("-")
     options = (UNPROXIED,) if mode else ()
@@ -121,6 +130,7 @@ def test_project_is_closed_and_partly_opened_again(rounds: Rounds) -> None:
     assert claims.OPENS in report
 
 
+@pytest.mark.nightly("many random rounds")
 def test_many_random_policies(rounds: Rounds) -> None:
     seen: set[tuple[str, bool]] = set()
     for seed in range(1, ROUNDS + 1):

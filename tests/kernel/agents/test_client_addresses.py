@@ -117,6 +117,7 @@ def test_ssh_server_logs_and_bans_its_clients_by_address_also_after_a_move(world
         assert f"from {MALLORY} not allowed because listed in DenyUsers" in log.read_text()
 
 
+@pytest.mark.nightly("further firewalls")
 def test_firewall_ufw_passes_the_export_and_bans_a_client(world: World, tmp_path: Path) -> None:
     """The commands are those of docs/how-to/firewalls.md."""
     try:
@@ -132,6 +133,7 @@ def test_firewall_ufw_passes_the_export_and_bans_a_client(world: World, tmp_path
     assert source(world) == ""
 
 
+@pytest.mark.nightly("further firewalls")
 def test_firewall_firewalld_does_not_masquerade_the_export(world: World, tmp_path: Path) -> None:
     """The zone is that of docs/how-to/firewalls.md, and also masquerades everything that enters it."""
     try:
@@ -148,6 +150,7 @@ def test_firewall_firewalld_does_not_masquerade_the_export(world: World, tmp_pat
         eventually_equal(lambda: source(world), world.lab.address("out", "A"))
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize(("host", "other"), ["AB", "BA"])
 def test_release_0_13_0_closes_the_port_and_never_masquerades(
     world: World, tmp_path: Path, host: str, other: str
@@ -172,6 +175,7 @@ def test_release_0_13_0_closes_the_port_and_never_masquerades(
             assert refused.returncode != 0
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_release_0_13_0_and_this_one_keep_each_others_balanced_connections(world: World, tmp_path: Path) -> None:
     old_weave, address = released_weave(VERSION_0_13_0, tmp_path), world.lab.address("A", "out")
     servers = ("A.near", "B.far")

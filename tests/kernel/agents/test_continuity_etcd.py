@@ -32,6 +32,7 @@ from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = [
+    pytest.mark.nightly("further third-party programs"),
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed (Debian: etcd-server)"),
 ]

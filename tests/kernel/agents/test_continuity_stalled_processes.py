@@ -18,7 +18,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("waits for the timeouts of real agents"), NEEDS_PRIVILEGES]
 HOSTS = "ABC"
 TRIANGLE = lab_file(
     f"wnst{os.getpid()}", HOSTS, launch=consensus(3), links=("AB", "BC", "AC"), containers=("A.a", "B.b")

@@ -96,6 +96,7 @@ def test_agent_survives_a_full_disk(world: World, disk: Path, has_old_indexes: b
     assert without_copy_on_write(disk) == ["history.db-shm", "journal.db-shm"]
 
 
+@pytest.mark.nightly("an unusual file system")
 def test_fatal_signal_is_logged_and_the_agent_starts_again_on_the_full_disk(world: World, disk: Path) -> None:
     assert add_name(world, 1)
     subprocess.run(("btrfs", "--quiet", "subvolume", "snapshot", "-r", disk, disk / "snapshot"), check=True)

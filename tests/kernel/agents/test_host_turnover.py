@@ -14,7 +14,7 @@ from tests.support.labs import NO_AGENT, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually, eventually_equal
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("starts many real agents"), NEEDS_PRIVILEGES]
 NAME = f"wnt{os.getpid()}"
 INSTANCES = [f"i{number}" for number in range(int(os.environ.get("WEAVE_TEST_INSTANCES", "4")))]
 """With `pytest -s`, the test prints how long each instance waited for its first address."""

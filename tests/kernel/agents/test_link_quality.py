@@ -9,7 +9,7 @@ from tests.kernel.agents.transport_lab import address
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually_contains
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("waits for the timeouts of real agents"), NEEDS_PRIVILEGES]
 PINGS, PING_SIZE = 1_300, 1_000
 """At 20 a second, they take just long enough for the loss to count as lasting."""
 LOSS_TOLERANCE = 0.12

@@ -20,7 +20,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_7_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("starts many real agents"), NEEDS_PRIVILEGES]
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 eventually_contains = partial(waiting.eventually_contains, timeout_s=SLOW_TIMEOUT_S)
 PASSWORD = "correct horse"

@@ -20,7 +20,7 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("further third-party programs"), NEEDS_PRIVILEGES]
 PORT = 4242
 VPN = {"A": "100.64.0.1", "B": "100.64.0.2"}
 OVERLAY = {"A": "10.32.0.1", "B": "10.32.0.2"}

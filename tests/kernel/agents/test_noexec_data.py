@@ -10,7 +10,7 @@ from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("an unusual file system"), NEEDS_PRIVILEGES]
 SCRIPT = """
 exec 2>&1; mount -t tmpfs -o {flag} none {directory}
 weave launch --data-dir {directory}/data --plugin=false --docker-api=unix://{directory}/docker.sock -H unix://{directory}/proxy.sock

@@ -17,7 +17,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 NAME = f"wnp{os.getpid()}"
 PASSWORD = f"correct-horse-{os.getpid()}"
 OTHER_PASSWORD = f"battery-staple-{os.getpid()}"

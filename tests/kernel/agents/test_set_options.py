@@ -88,6 +88,7 @@ def test_an_option_changes_under_traffic_and_a_failed_change_is_undone(lab: Lab)
     assert "--log-level debug" in weave(lab, "B", "status")
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_previous_options_return_after_the_command_was_killed(lab: Lab) -> None:
     before, pid = described(lab), running_pid(RUNTIME)
     script = f"""setsid weave set --nickname=other --host=198.18.9.9 &
@@ -99,6 +100,7 @@ def test_previous_options_return_after_the_command_was_killed(lab: Lab) -> None:
     assert described(lab) == before
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_problems_of_the_new_agent_are_printed(lab: Lab) -> None:
     assert lab.run("B", "ip", "route", "add", "10.60.0.0/24", "via", lab.address("A", "B")).returncode == 0
     result = lab.run("B", "weave", "set", "--ipalloc-range=10.60.0.0/16", timeout_s=SLOW_TIMEOUT_S)
@@ -107,6 +109,7 @@ def test_problems_of_the_new_agent_are_printed(lab: Lab) -> None:
     assert RANGE in result.stderr, "the peer's range"
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_a_renamed_host_keeps_its_peers(lab: Lab) -> None:
     weave(lab, "B", "stop")
     args = ("--name", peer_name(NAME, "B"), "--docker-api=", "--resolv-conf=/dev/null", f"--ipalloc-range={RANGE}")
@@ -116,6 +119,7 @@ def test_a_renamed_host_keeps_its_peers(lab: Lab) -> None:
     assert weave(lab, "B", "report", "-f", "{{.Router.Name}}") == "7a:00:00:00:00:02"
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_the_commands_in_the_warning_restore_what_a_launch_has_dropped(lab: Lab) -> None:
     weave(lab, "B", "stop")
     result = lab.run("B", "weave", "launch", "--docker-api=", timeout_s=SLOW_TIMEOUT_S)

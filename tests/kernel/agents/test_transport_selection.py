@@ -82,6 +82,7 @@ def test_traffic_falls_back_to_sleeve_while_vxlan_is_blocked_and_returns(lab: La
     assert pings.longest_gap_s() < GAP_MAX_S
 
 
+@pytest.mark.nightly("waits for the timeouts of real agents")
 def test_large_packets_cross_an_mtu_black_hole_over_the_sleeve(lab: Lab) -> None:
     lab.run("A", "ip", "link", "set", "to-B", "gso_max_segs", "1")
     lab.run("B", "ip", "link", "set", "to-A", "gso_max_segs", "1")
@@ -95,6 +96,7 @@ def test_large_packets_cross_an_mtu_black_hole_over_the_sleeve(lab: Lab) -> None
     assert reaches(lab, "A.a", target, "-s", "10000")
 
 
+@pytest.mark.nightly("waits for the timeouts of real agents")
 def test_transport_does_not_flap_at_30_percent_packet_loss(lab: Lab) -> None:
     with rule(lab, "B", "udp dport { 6783, 6784 } numgen random mod 10 < 3 drop"):
         seen: dict[str, None] = {}
@@ -104,6 +106,7 @@ def test_transport_does_not_flap_at_30_percent_packet_loss(lab: Lab) -> None:
     assert list(seen) == ["fastdp"]
 
 
+@pytest.mark.nightly("waits for the timeouts of real agents")
 def test_fastdp_can_be_disabled_by_option_or_environment_variable() -> None:
     with running_lab(pair(A={"launch": ["--no-fastdp"]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
@@ -118,6 +121,7 @@ def test_fastdp_can_be_disabled_by_option_or_environment_variable() -> None:
         eventually(lambda: "mtu 1200" in lab.run("A", "ip", "link", "show", "weave").stdout, "the new MTU")
 
 
+@pytest.mark.nightly("waits for the timeouts of real agents")
 def test_jumbo_frames_pass_if_the_underlay_supports_them() -> None:
     jumbo = "ip link set to-{} mtu 9000"
     with running_lab(pair(A={"setup": [jumbo.format("B")]}, B={"setup": [jumbo.format("A")]})) as lab:

@@ -57,21 +57,21 @@ FLOWS_MAX = 131_072
 PRINT_METRICS = "import urllib.request as r; print(r.urlopen('http://127.0.0.1:6784/metrics').read().decode())"
 LOW_PORT, HIGH_PORT = 80, 65_000
 """Server ports below and above the clients' ports. A host that has lost a flow takes the lower port for the server."""
+OLDER_RELEASES = (
+    VERSION_0_6_0,
+    VERSION_0_7_0,
+    VERSION_0_8_0,
+    VERSION_0_9_0,
+    VERSION_0_10_0,
+    VERSION_0_11_0,
+    VERSION_0_12_0,
+    VERSION_0_13_0,
+)
+OLDER = pytest.mark.nightly("a release before the previous one")
 
 
 @pytest.fixture(
-    scope="module",
-    params=[
-        VERSION_0_6_0,
-        VERSION_0_7_0,
-        VERSION_0_8_0,
-        VERSION_0_9_0,
-        VERSION_0_10_0,
-        VERSION_0_11_0,
-        VERSION_0_12_0,
-        VERSION_0_13_0,
-        VERSION_0_14_0,
-    ],
+    scope="module", params=[*(pytest.param(commit, marks=OLDER) for commit in OLDER_RELEASES), VERSION_0_14_0]
 )
 def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     return released_weave(request.param, tmp_path_factory.mktemp("release"))
@@ -209,6 +209,7 @@ def received_cipher(lab: Lab, host: str) -> int:
     return packet[28] >> 3 & 7
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize("transport", PASSWORDS)
 @pytest.mark.parametrize("old_weave", [VERSION_0_9_0], indirect=True)
 def test_pings_lookups_and_a_policy_survive_an_upgrade_and_its_change_of_cipher(
@@ -261,6 +262,7 @@ def test_a_rolling_upgrade_loses_nothing(lab: Lab, old_weave: str, tmp_path: Pat
         eventually(lambda host=host, expected=expected: helper_modules(host) == expected, "no old process remains")
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize("old_weave", [VERSION_0_11_0], indirect=True)
 def test_small_hosts_with_a_policy_keep_their_connections_through_an_upgrade_and_back(
     lab: Lab, old_weave: str, tmp_path: Path
@@ -282,6 +284,7 @@ def test_small_hosts_with_a_policy_keep_their_connections_through_an_upgrade_and
     assert allowed.lost == 0
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize("old_weave", [VERSION_0_11_0], indirect=True)
 def test_a_small_map_of_flows_is_kept_until_a_downgrade_which_ordinary_connections_survive(
     lab: Lab, old_weave: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -325,6 +328,7 @@ def bridge_programs(lab: Lab) -> str:
     return run(lab, "A", "tc", "filter", "show", "dev", "weave", "egress")
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize("old_weave", [VERSION_0_12_0], indirect=True)
 def test_idle_connection_is_protected_by_an_upgrade_and_survives_going_back(
     lab: Lab, old_weave: str, tmp_path: Path
@@ -340,6 +344,7 @@ def test_idle_connection_is_protected_by_an_upgrade_and_survives_going_back(
         assert_is_open(*connection)
 
 
+@pytest.mark.nightly("a release before the previous one")
 @pytest.mark.parametrize("old_weave", [VERSION_0_12_0], indirect=True)
 def test_programs_that_a_downgrade_leaves_on_the_bridge_do_no_harm(lab: Lab, old_weave: str, tmp_path: Path) -> None:
     address = start_network(lab, "weave", "fastdp", tmp_path)

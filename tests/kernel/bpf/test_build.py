@@ -12,6 +12,7 @@ from datapath.bpf import elf
 from tests.kernel.bpf.verifier_steps import BUDGET, verifier_steps
 from tests.support.marks import NEEDS_PRIVILEGES
 
+pytestmark = pytest.mark.system
 BUILD = Path(elf.__file__).parent / "build.sh"
 
 

@@ -361,6 +361,7 @@ def test_policy_drops_are_reported_with_source_and_destination(world: PolicyWorl
     assert world.a.run(world.a.driver.drops)["policy"] >= 3
 
 
+@pytest.mark.system
 def test_upgrade_loses_no_allowed_packets_and_passes_no_denied_ones(
     world: PolicyWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -12,7 +12,7 @@ from tests.support import guest
 SKIP_REASON = guest.why_no_guest() or (
     "" if guest.KERNEL else "WEAVE_VM_KERNEL (guest.py) is not set: NO IPVS IS TESTED"
 )
-pytestmark = pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
+pytestmark = [pytest.mark.nightly("boots a guest kernel"), pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
 ONE, FAR = "10.32.0.1", "198.18.3.2"
 
 

@@ -266,6 +266,7 @@ def bystander_on(host: Host, number: int) -> Bystander:
     return Bystander(namespace.path)
 
 
+@pytest.mark.nightly("floods of packets or connections")
 @pytest.mark.parametrize(
     ("seed", "policies"), [(0, (NO_POLICY,)), (1, POLICIES), (2, POLICIES)], ids=["no policy", "seed 1", "seed 2"]
 )

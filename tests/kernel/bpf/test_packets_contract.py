@@ -39,7 +39,7 @@ from sim.world.packets import EVERYBODY, Arp
 from tests.kernel.bpf.twin_world import HOSTS, Edges, Twins, mac_of
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.system, NEEDS_PRIVILEGES]
 
 LINE: Edges = ((0, 1), (1, 2), (2, 3))
 TRIANGLE: Edges = ((0, 1), (1, 2), (0, 2), (2, 3))

@@ -16,7 +16,7 @@ from tests.kernel.bpf.bulk_traffic import SEGMENTATION, send_bulk, set_features
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.system, NEEDS_PRIVILEGES]
 OVERLAY = f"vxlan-{PORT}"
 HEADERS = 28
 """The size of the IPv4 and ICMP headers in bytes."""

@@ -11,7 +11,7 @@ import pytest
 from datapath.checks.cni_result import missing
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 SETUP = """
 link add eth0 up type veth peer name eth1
 link set eth1 up

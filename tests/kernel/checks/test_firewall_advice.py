@@ -21,6 +21,7 @@ from tests.support.download_cache import UnavailableError
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
+    pytest.mark.nightly("further firewalls"),
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
 ]

@@ -91,11 +91,13 @@ def check_row(name: str, directory: Path) -> None:
             compare(host, all_open)
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize("name", QUICK)
 def test_common_ruleset(name: str, tmp_path: Path) -> None:
     check_row(name, tmp_path)
 
 
+@pytest.mark.nightly("further firewalls")
 @pytest.mark.parametrize("name", [name for name in ROWS if name not in QUICK])
 def test_further_ruleset(name: str, tmp_path: Path) -> None:
     check_row(name, tmp_path)

@@ -9,7 +9,7 @@ import pytest
 from datapath.checks import kernel_features
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 
 
 def test_running_kernel_has_all_required_features() -> None:

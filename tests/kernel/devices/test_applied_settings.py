@@ -17,7 +17,7 @@ from tests.kernel.datapath_world import MTU, Host, sh
 from tests.kernel.pods import NUMBER, OTHER_MAC, RealPod, crashes_in
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 LONG_IPV6 = "fd00:1111:2222:3333:4444:5555:6666"
 Many = Callable[[RealPod], Sequence[KernelObject]]
 

@@ -23,7 +23,7 @@ from tests.kernel.datapath_world import (
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 
 
 @pytest.fixture

@@ -160,6 +160,7 @@ def test_deleted_hooks_are_repaired(world: World) -> None:
     assert world.on_lan.overheard() == []
 
 
+@pytest.mark.quick
 @pytest.mark.parametrize(
     "commands",
     [

@@ -19,7 +19,7 @@ from tests.kernel.datapath_world import (
 )
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 
 
 @pytest.fixture

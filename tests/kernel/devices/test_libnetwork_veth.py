@@ -10,7 +10,7 @@ from core.kernel.objects import Done, LibnetworkVeth, Verb
 from tests.kernel.datapath_world import MTU, Host, Namespace, devices, endpoint, sh
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 PAIR = LibnetworkVeth("e1", "ethwe", "vethwepl000000a", "vethwepg000000a", "02:57:0a:20:00:05", MTU, ("10.32.0.5/12",))
 
 

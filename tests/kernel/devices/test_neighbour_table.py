@@ -9,7 +9,10 @@ import pytest
 
 from tests.support import guest
 
-pytestmark = pytest.mark.skipif(bool(guest.why_no_guest()), reason=guest.why_no_guest())
+pytestmark = [
+    pytest.mark.nightly("boots a guest kernel"),
+    pytest.mark.skipif(bool(guest.why_no_guest()), reason=guest.why_no_guest()),
+]
 
 
 def test_neighbour_cache_limits_grow_with_containers_and_are_never_lowered(tmp_path: Path) -> None:

@@ -16,7 +16,11 @@ from tests.kernel.dns.lookups import PATHS
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = [NEEDS_PRIVILEGES, pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="the oracle is glibc")]
+pytestmark = [
+    pytest.mark.nightly("a long comparison with glibc"),
+    NEEDS_PRIVILEGES,
+    pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="the oracle is glibc"),
+]
 
 
 def addresses_found(case: str, path: str, directory: Path) -> list[int]:

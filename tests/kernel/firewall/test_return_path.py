@@ -93,6 +93,7 @@ def export(world: World) -> Export:
     return export
 
 
+@pytest.mark.quick
 def test_ports_keep_the_option_when_another_number_of_endpoints_changes_the_rules(export: Export) -> None:
     world = export.world
     export.ensure()

@@ -14,7 +14,7 @@ from tests.kernel.firewall.commands import run
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 SUBNETS = ("10.32.0.0/12", "fd00:32::/64")
 RULES = NatRules("weave", SUBNETS, SUBNETS, hidden_from_vpn=("10.32.0.10", "10.32.0.2", "fd00:32::2"))
 VPN_PORT, OTHER_PORT = 41641, 5000

@@ -7,8 +7,11 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from core.coverage_marks import MARKS
 
+pytestmark = pytest.mark.system
 CORE = Path(__file__).parents[3] / "core"
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ast
 from pathlib import Path
 
+import pytest
+
 from core import defaults
 
 ROOT = Path(__file__).parents[3]
@@ -16,6 +18,7 @@ DISTINCTIVE = (
 """The defaults whose values are too distinctive to occur in the code by coincidence."""
 
 
+@pytest.mark.system
 def test_no_other_module_repeats_a_default() -> None:
     files = [file for package in ("core", "datapath", "adapters") for file in sorted((ROOT / package).rglob("*.py"))]
     repeated = [

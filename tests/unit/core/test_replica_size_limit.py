@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from core.facts.causes import reason_of
 from core.facts.keys import name_key, service_key
 from core.facts.types import NameRecord, RingClaim, ServiceRecord, put
@@ -10,6 +12,8 @@ from core.types import address_of
 from crdt.fact import STREAM_SIZE_MAX, Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost
 from tests.unit.core.playbook import HIGH, LOW, ME, config
+
+pytestmark = pytest.mark.system
 
 
 def size_of_stream(host: BusyHost) -> int:

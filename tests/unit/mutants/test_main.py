@@ -8,6 +8,7 @@ from tests.mutants import __main__ as command
 from tests.mutants.mutant import Edit, Mutant
 from tests.mutants.trial import attempt
 
+pytestmark = pytest.mark.system
 GUARD = "if delta.since > held:"
 TEST = "tests/unit/crdt/test_store.py::test_delta_that_skips_sequence_numbers_is_reported_as_a_gap"
 

@@ -15,6 +15,7 @@ from tests.plain_switch.makers import MAKERS
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import LINK_LOCAL, UNSPECIFIED, Frame, MarkRules, Request, SetPolicy, Story, Talk
 
+pytestmark = pytest.mark.system
 SEEDS = range(1234, 1234 + STORIES_PER_ROUND)
 
 

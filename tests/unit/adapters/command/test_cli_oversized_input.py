@@ -16,6 +16,7 @@ from adapters.shared.options.values import SettingsError
 from core.events import NameAdd, ServiceSet
 from tests.unit.adapters.command.served_network import Weave, healthy_host, serving
 
+pytestmark = pytest.mark.system
 DIGITS, LONG, HUGE = "9" * 5_000, "a" * 9_000, "é" * 60_000
 NOT_OURS = re.compile("Traceback|int_max_str_digits|recursion|bytearray|Maximum request|Errno|Internal Server Error")
 

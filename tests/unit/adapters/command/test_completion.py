@@ -68,6 +68,7 @@ def test_completion_scripts_exist_for_bash_zsh_and_fish() -> None:
         run(["csh"])
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None:
     program = shutil.which(shell)

@@ -26,6 +26,7 @@ from core.types import RequestId
 from crdt.fact import STREAM_SIZE_MAX
 from tests.unit.core.playbook import Playbook, config, of
 
+pytestmark = pytest.mark.system
 LONG = "x" * 250
 
 

@@ -16,6 +16,7 @@ from datapath.sleeve import aead
 from datapath.sleeve.decoder import Drop
 from tests.unit.datapath.sleeve.sleeve_pair import Pair, small_frame, super_frame
 
+pytestmark = pytest.mark.system
 COUNT = 40_000
 BATCH_SIZE = 25
 """The number of equal-sized datagrams in a batch, as UDP GRO delivers them."""

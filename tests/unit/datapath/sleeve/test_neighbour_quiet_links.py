@@ -19,6 +19,7 @@ from tests.support.releases import VERSION_0_10_0, released_archive
 from tests.unit.datapath.sleeve.neighbour_pair import PORTS, FakeKernel, Passes, World
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET
 
+pytestmark = pytest.mark.system
 NUMBER = 1
 """The short ID under which each end counts its frames."""
 PING_MS = 2_000

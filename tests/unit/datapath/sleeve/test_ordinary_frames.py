@@ -276,6 +276,7 @@ def test_authenticated_but_malformed_datagrams_do_not_crash_the_receiver(ends: t
     assert receiver.neighbour.receiving.replay.top == sending.counter
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
 def test_committed_library_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:

@@ -81,6 +81,7 @@ def test_closing_the_result_iterator_terminates_all_workers() -> None:
             os.kill(pid, 0)
 
 
+@pytest.mark.nightly("slow tests of the simulator's tools")
 def test_killing_a_real_worker_loses_only_one_seed() -> None:
     engine, seeds = Workers(2, "all"), (3, 2, 8, 10, 4)
     running = engine.run(seeds)

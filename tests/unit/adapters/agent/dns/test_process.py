@@ -28,6 +28,7 @@ from datapath.devices.dns_port import Namespace
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.server import free_port, host_answers
 
+pytestmark = pytest.mark.system
 QUERIES = 20
 """Enough queries that, if two servers were reading from the socket, each would receive some."""
 QUERY = DNSRecord.question("web.weave.local").pack()

@@ -27,9 +27,12 @@ from tests.support.browser import Browser
 from tests.unit.adapters.agent.web_ui.sample_network import Sample, serve
 from tests.unit.core.views.topology_map.mapped_shop import MappedShop
 
-pytestmark = pytest.mark.skipif(
-    browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
-)
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(
+        browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
+    ),
+]
 ROOT = Path(__file__).parents[5]
 SVG = "{http://www.w3.org/2000/svg}"
 EVIL = "<img src=x onerror=alert(1)>&amp;"

@@ -18,6 +18,7 @@ import pytest
 from adapters.shared.peer_name import JOURNAL_FILE
 from tests.unit.adapters.shared.launch.starting_host import REFUSALS, TOKEN, StartingHost
 
+pytestmark = pytest.mark.system
 OPTION = ("--nickname", "shop")
 FIRST = {
     "open": lambda host, *args: host.launch(*args, "host1"),

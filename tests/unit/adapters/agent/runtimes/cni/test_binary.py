@@ -55,6 +55,7 @@ def test_binary_is_a_statically_linked_elf_for_its_architecture(machine: str) ->
     assert PT_DYNAMIC not in kinds
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("machine", MACHINES)
 def test_committed_binary_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:
