@@ -85,7 +85,6 @@ SOURCES = {
 """The arguments and the restarts of each source. The three options save their key in the same way."""
 
 
-@pytest.mark.nightly("restarts real agents many times")
 @pytest.mark.parametrize("source", SOURCES)
 def test_every_source_of_a_password_survives_restarts(host: SystemdHost, source: str) -> None:
     args, restarts = SOURCES[source]
@@ -195,7 +194,6 @@ def test_defaults_file_mistakes_never_disable_encryption_silently(host: SystemdH
     assert re.search("Alarm: .*WEAVE_JOIN is empty", status), status
 
 
-@pytest.mark.nightly("restarts real agents many times")
 def test_the_unit_waits_for_a_defaults_file_that_is_missing_at_boot(host: SystemdHost) -> None:
     write_defaults(host, f"WEAVE_JOIN={TOKEN}\n")
     (host.disk / "etc/default/weave").chmod(0o644)

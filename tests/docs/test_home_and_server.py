@@ -7,12 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.example_runner import pytestmark as requirements
+from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import examples
 from tests.docs.home_network import ADDRESSES, DOMAIN, SERVER, HomeNetwork, home_network
 from tests.docs.tutorial_reader import PAGE, follow
-
-pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 
 
 @pytest.mark.skipif(shutil.which("pebble") is None, reason="pebble is not installed: the tutorial is not tested")

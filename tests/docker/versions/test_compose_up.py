@@ -108,7 +108,6 @@ def test_a_project_of_0_9_0_is_taken_over_without_root_and_no_habit_starts_a_sec
     assert b.host.running() == ["old-web-1"]
 
 
-@pytest.mark.nightly("slow moves of data, with faults")
 def test_a_conversion_survives_errors_and_a_kill_and_is_undone_without_the_agent(pair: Pair) -> None:
     db = IDLE | {"volumes": ["/data"], "networks": {"default": {"aliases": ["store"]}}}
     a = Directory(pair, 0, "solo", {"db": db, "sidecar": IDLE | {"network_mode": "service:db"}})

@@ -28,7 +28,6 @@ def rows(directory: Directory, statement: str = "SELECT 1") -> str:
     return directory(f"{PSQL} '{statement}' >&2; {PSQL} 'SELECT count(*) FROM orders'")
 
 
-@pytest.mark.nightly("slow moves of data, with faults")
 def test_postgresql_keeps_its_rows_through_a_correction_a_move_and_a_move_back(pair: Pair) -> None:
     db = {
         "image": "applications",

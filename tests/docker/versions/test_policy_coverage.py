@@ -188,7 +188,6 @@ def test_no_datagram_escapes_at_a_start_or_while_networks_change(lab: PolicyLab)
     eventually(lambda: not has_hold(host))
 
 
-@pytest.mark.nightly("starts many real agents")
 @pytest.mark.parametrize("step", ["hold", "port", "programs"])
 @pytest.mark.parametrize("ending", ["kill", "stop"])
 def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, step: str, ending: str) -> None:

@@ -20,7 +20,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_7_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = [pytest.mark.nightly("starts many real agents"), NEEDS_PRIVILEGES]
+pytestmark = NEEDS_PRIVILEGES
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 eventually_contains = partial(waiting.eventually_contains, timeout_s=SLOW_TIMEOUT_S)
 PASSWORD = "correct horse"
@@ -187,6 +187,7 @@ def test_a_locked_network_admits_only_invited_hosts_and_excludes_a_revoked_one(
     eventually(lambda: network.reaches("E.c", a))
 
 
+@pytest.mark.nightly("a release before the previous one")
 def test_a_host_of_an_earlier_release_works_until_the_network_is_locked(tmp_path: Path, password_file: str) -> None:
     old = released_weave(VERSION_0_7_0, tmp_path)
     text = lab_file(f"wnlo{os.getpid()}", {"A": {"peers": []}, "B": NO_AGENT}, launch=("--no-dns", password_file))

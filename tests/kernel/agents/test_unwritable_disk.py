@@ -17,7 +17,7 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.nightly("starts many real agents"), NEEDS_PRIVILEGES]
+pytestmark = NEEDS_PRIVILEGES
 LAUNCH = ("launch", "--password", "correct horse", "--docker-api=", "--resolv-conf", "/dev/null")
 
 

@@ -12,7 +12,7 @@ from tests.kernel.firewall.commands import run
 from tests.kernel.services_world import GATEWAY, World
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 REMOTE, PORT, EXPORTED = "10.32.0.2", 8000, 80
 RULES = """
 table ip theirs; delete table ip theirs

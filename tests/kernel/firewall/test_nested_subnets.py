@@ -19,7 +19,7 @@ from tests.kernel.policy_world import gets_response
 from tests.kernel.services_world import GATEWAY, RANGE, World, exchange, wait_for_stale_flows
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 MIDDLE_SUBNET, INNER_SUBNET = "10.40.0.0/16", "10.40.2.0/24"
 MIDDLE_GATEWAY, INNER_GATEWAY = "10.40.0.9", "10.40.2.9"
 OUTER, MIDDLE, INNER, LODGER = "10.32.0.1", "10.40.0.1", "10.40.2.1", "10.40.2.77"

@@ -259,6 +259,7 @@ def test_outside_datagram_with_a_members_address_is_dropped(export: Export, sour
     assert f"packets {packets} " in export.run("nft list table ip count")
 
 
+@pytest.mark.quick
 def test_path_of_another_address_takes_no_clients(export: Export) -> None:
     export.run(f"ip addr add {FORMER}/12 dev ethwe")
     former = replace(export.path, cidr=f"{FORMER}/12")
@@ -305,6 +306,7 @@ def test_upgrade_corrects_the_tables_of_a_running_container_and_keeps_its_client
     ]
 
 
+@pytest.mark.quick
 def test_replies_precede_a_vpn_that_routes_only_some_clients(export: Export) -> None:
     export.ensure()
     export.run(f"{DEFAULT_ROUTE} ip route add {export.world.client} dev home table 52; ip rule add pref 5270 table 52")
@@ -313,6 +315,7 @@ def test_replies_precede_a_vpn_that_routes_only_some_clients(export: Export) -> 
 
 
 @pytest.mark.parametrize("priority", [1, 6, 5_000])
+@pytest.mark.quick
 def test_paths_in_two_subnets_leave_their_rules_in_place_beside_a_harmless_one(export: Export, priority: int) -> None:
     export.run(f"ip addr replace 10.77.0.2/24 dev ethwe; ip rule add priority {priority} fwmark 1 table 100")
     paths = (export.path, replace(export.path, cidr="10.77.0.2/24", gateway="10.77.0.9"))
@@ -322,6 +325,7 @@ def test_paths_in_two_subnets_leave_their_rules_in_place_beside_a_harmless_one(e
     assert export.run("ip rule") == rules
 
 
+@pytest.mark.quick
 def test_further_udp_ports_need_one_rule_each_and_no_further_requests(export: Export) -> None:
     requests = []
     for count in (2, 30):
@@ -334,6 +338,7 @@ def test_further_udp_ports_need_one_rule_each_and_no_further_requests(export: Ex
     assert requests[0] == requests[1] > 0
 
 
+@pytest.mark.quick
 def test_tcp_has_a_path_in_a_user_namespace_and_the_message_for_udp_names_the_limit() -> None:
     setup = f"ip link add ethwe up type veth; ip link set veth0 up; ip addr add {SERVER}/12 dev ethwe; echo; cat"
     command = ("unshare", "--map-root-user", "--net", "sh", "-ec", setup)
