@@ -30,6 +30,22 @@ def twin_tracks_what_it_only_bridges(situation: Situation, step: Step) -> bool:
     return has_called and ENDS[server].gateway != ENDS[OUTSIDE].gateway
 
 
+def twin_tracks_a_flow_that_has_left_its_gateway(situation: Situation, step: Step) -> bool:
+    """A flow from the outside is not masqueraded if it began while its gateway held the floating address.
+
+    A later holder may reply through the other gateway. The twin's has bridged the request, and would not masquerade.
+    """
+    if not isinstance(step, Request) or (step.source, step.target) != (OUTSIDE, FLOATING):
+        return False
+    gateway = ENDS[OUTSIDE].gateway
+    began_at_gateway = any(_holder_before(situation, at) == gateway for at in situation.requests_of(step))
+    return began_at_gateway and ENDS[situation.holder].gateway != gateway
+
+
+def _holder_before(situation: Situation, index: int) -> str:
+    return next((past.holder for past in reversed(situation.past[:index]) if isinstance(past, MoveAddress)), "")
+
+
 def twin_translates_flooded_replies(situation: Situation, step: Step) -> bool:
     """Once a service's client has left its gateway's host, only the twin's flooded replies still pass that host."""
     if not isinstance(step, Push) or not situation.has_happened(AgeBridges):
@@ -86,6 +102,7 @@ def twin_keeps_flows_to_a_former_endpoint(situation: Situation, step: Step) -> b
 
 AVOIDED = (
     twin_tracks_what_it_only_bridges,
+    twin_tracks_a_flow_that_has_left_its_gateway,
     twin_translates_flooded_replies,
     twin_takes_a_clashing_ping_for_translated,
     conntrack_sees_a_detour_twice,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
-from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, OUTSIDE, Kind, Via
+from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, FORWARDERS, OUTSIDE, Kind, Via
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Reattach, Request, Step, Traffic
@@ -51,14 +51,32 @@ def forwarded_calls_count_as_the_forwarders(situation: Situation, step: Step) ->
     """When a forwarded packet passes the stack of its forwarder's host, policies there see the forwarder's address."""
     if situation.policy is None or situation.policy.ingress is None:
         return False
-    calls = [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
-    for call in calls:
+    for call in _calls_of(situation, step):
         if call.via == Via.DIRECT or not situation.policy.selects(call.target):
             continue
         forwarder = situation.forwarder_of(call.source)
         if forwarder and ENDS[forwarder].host == ENDS[call.source].gateway == ENDS[call.target].host:
             return True
     return False
+
+
+def services_behind_a_local_forwarder_cannot_reply(situation: Situation, step: Step) -> bool:
+    """A translated request for an address behind a local container is not tracked, so its reply counts as a request."""
+    if situation.policy is None or situation.policy.ingress is None:
+        return False
+    for call in _calls_of(situation, step):
+        if call.via == Via.DIRECT or call.target in CONTAINERS or not situation.policy.selects(call.source):
+            continue
+        client, server = ENDS[call.source], situation.end_at(call.target)
+        forwarder = situation.forwarder_of(server) or server
+        if forwarder in FORWARDERS and ENDS[forwarder].host == client.host == client.gateway:
+            return True
+    return False
+
+
+def _calls_of(situation: Situation, step: Step) -> list[Request]:
+    """Return the requests that a step makes or continues."""
+    return [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
 
 
 def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: Step) -> bool:
@@ -83,6 +101,7 @@ def agents_announce_the_mac_that_docker_chose(situation: Situation, step: Step) 
 AVOIDED = (
     conntrack_remembers_denied_datagrams,
     forwarded_calls_count_as_the_forwarders,
+    services_behind_a_local_forwarder_cannot_reply,
     conntrack_sees_half_of_a_forwarded_connection,
     agents_announce_the_mac_that_docker_chose,
 )

@@ -8,7 +8,7 @@ import pytest
 
 from tests.plain_switch import accepted, bystanders
 from tests.plain_switch.accepted import disruptions
-from tests.plain_switch.layout import Port, Via, mac_of, original_mac
+from tests.plain_switch.layout import FLOATING, Port, Via, mac_of, original_mac
 from tests.plain_switch.observation import Observation, Sighting
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (
@@ -20,7 +20,9 @@ from tests.plain_switch.steps import (
     Datagram,
     FlushConntrack,
     Frame,
+    MoveAddress,
     MoveGuest,
+    Ping,
     Policy,
     Push,
     Reattach,
@@ -32,10 +34,11 @@ from tests.plain_switch.steps import (
 )
 from tests.plain_switch.taps import Capture
 
-STORY = Story(("a", "a1", "a2", "a3", "b1", "b2", "p", "x"), (), places=(("p", "a-port"),))
+STORY = Story(("a", "a1", "a2", "a3", "b1", "b2", "c1", "p", "x"), (), places=(("p", "a-port"),))
 DIRECT, BY_SERVICE = Datagram("a1", "b2"), Datagram("a1", "b2", via=Via.SERVICE)
 DENY_ALL = SetPolicy(Policy(ingress=(), egress=()))
 ALLOW_ALL = SetPolicy(Policy(ingress=(Rule(("anywhere",)),)))
+FORWARDING = SetPolicy(Policy(ingress=(), has_forwarders=True))
 REQUEST = Sighting("b2", "request", "10.32.0.11", ttl=64)
 LOST, DELIVERED = Observation(), Observation((REQUEST,), is_complete=True)
 
@@ -57,6 +60,10 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
         ((AgeBridges(),), MoveGuest("p", "b2", is_announced=False), MoveGuest("p", "b2")),
         ((), Datagram("p", "p", via=Via.SERVICE), Datagram("a1", "a1", via=Via.SERVICE)),
         ((MoveGuest("p", "c-port", is_announced=False), Datagram("a1", "p")), Datagram("b2", "p"), Datagram("p", "b2")),
+        ((FORWARDING, MoveGuest("p", "a2")), Datagram("a1", "p", via=Via.SERVICE), Datagram("a1", "p")),
+        ((FORWARDING, MoveGuest("p", "a2")), Datagram("p", "a1", via=Via.SERVICE), Datagram("p", "a1")),
+        ((Reattach("b1"),), ChangeMac("b1", 1), ChangeMac("a1", 1)),
+        ((MoveAddress("a"), Datagram("x", FLOATING), MoveAddress("c1")), Datagram("x", FLOATING), Ping("x", FLOATING)),
         ((), Frame("a", "a1", Content.VLAN), Frame("p", "a1", Content.VLAN)),
         ((BY_SERVICE, Churn("a1", "b2")), Push("b2"), BY_SERVICE),
         ((ALLOW_ALL, Datagram("a1", "x"), Datagram("x", "a2"), DENY_ALL), Push("x"), Push("a2")),
