@@ -19,6 +19,8 @@ VERSIONS = (4, 6)
 BRIDGE, INTERFACE, UNDERLAY_INTERFACE, LAN_BRIDGE = "weave", "ethwe", "eth0", "lan"
 DEFAULT_MTU, OVERHEAD = 1376, 124
 """The MTU of containers on Ethernet, and how much it is below that of the underlay."""
+ROUTED_MTU = 1280
+"""Lower than any MTU of the overlay, so that the router sends ICMP errors."""
 
 
 @dataclass(frozen=True, slots=True)

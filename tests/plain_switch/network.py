@@ -29,6 +29,7 @@ from tests.plain_switch.layout import (
     OUTSIDE,
     RENUMBERED,
     ROUTED,
+    ROUTED_MTU,
     ROUTER,
     SECOND_NUMBER,
     SERVICE_RANGE,
@@ -72,8 +73,6 @@ FROZEN_NEIGHBOURS = {
     "retrans_time_ms": FOR_EVER_S * 1000,
     "locktime": FOR_EVER_S * 100,
 }
-ROUTED_MTU = 1280
-"""Lower than any MTU of the overlay, so that the router sends ICMP errors."""
 FIRST_ADDRESS_OFFSET = 100
 SHORT_POLL_S = 0.002
 BR_STATE_FORWARDING = 3

@@ -171,6 +171,10 @@ class Situation:
         """Return the earlier requests whose connection or flow a step may continue, by their index in `past`."""
         return {at: it for at, it in enumerate(self.past) if isinstance(it, Request) and _continues(step, it)}
 
+    def calls_of(self, step: Step) -> list[Request]:
+        """Return the requests that a step makes or may continue."""
+        return [it for it in (*self.requests_of(step).values(), step) if isinstance(it, Request)]
+
     def places_before(self, index: int) -> dict[str, Place]:
         """Return where the guests were before a past step."""
         moves = ((step.guest, step.place) for step in self.past[:index] if isinstance(step, MoveGuest))

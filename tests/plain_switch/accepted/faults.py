@@ -8,7 +8,7 @@ from tests.plain_switch.accepted.policy_limits import may_be_denied
 from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, FORWARDERS, OUTSIDE, Kind, Via
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Reattach, Request, Step, Traffic
+from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Reattach, Step, Traffic
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
@@ -51,7 +51,7 @@ def forwarded_calls_count_as_the_forwarders(situation: Situation, step: Step) ->
     """When a forwarded packet passes the stack of its forwarder's host, policies there see the forwarder's address."""
     if situation.policy is None or situation.policy.ingress is None:
         return False
-    for call in _calls_of(situation, step):
+    for call in situation.calls_of(step):
         if call.via == Via.DIRECT or not situation.policy.selects(call.target):
             continue
         forwarder = situation.forwarder_of(call.source)
@@ -64,7 +64,7 @@ def services_behind_a_local_forwarder_cannot_reply(situation: Situation, step: S
     """A translated request for an address behind a local container is not tracked, so its reply counts as a request."""
     if situation.policy is None or situation.policy.ingress is None:
         return False
-    for call in _calls_of(situation, step):
+    for call in situation.calls_of(step):
         if call.via == Via.DIRECT or call.target in CONTAINERS or not situation.policy.selects(call.source):
             continue
         client, server = ENDS[call.source], situation.end_at(call.target)
@@ -72,11 +72,6 @@ def services_behind_a_local_forwarder_cannot_reply(situation: Situation, step: S
         if forwarder in FORWARDERS and ENDS[forwarder].host == client.host == client.gateway:
             return True
     return False
-
-
-def _calls_of(situation: Situation, step: Step) -> list[Request]:
-    """Return the requests that a step makes or continues."""
-    return [it for it in (*situation.requests_of(step).values(), step) if isinstance(it, Request)]
 
 
 def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: Step) -> bool:

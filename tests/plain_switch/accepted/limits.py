@@ -4,9 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from operator import attrgetter
 
 from tests.plain_switch.eras import Era
-from tests.plain_switch.layout import CONTAINERS, ENDS, EXPOSED, FLOATING, HOSTS, MAIN, PLACES, Link, Place, Via
+from tests.plain_switch.layout import (
+    BEHIND_ROUTER,
+    CONTAINERS,
+    ENDS,
+    EXPOSED,
+    FLOATING,
+    HOSTS,
+    MAIN,
+    PLACES,
+    ROUTED_MTU,
+    Link,
+    Place,
+    Via,
+)
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (
@@ -210,6 +224,36 @@ def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -
     return bool(direct & translated & migrated)
 
 
+def moved_ports_stay_with_local_or_remote_servers(situation: Situation, step: Step) -> bool:
+    """The same holds if a server on a plain port migrates to or from its client's host, where NAT resolves clashes."""
+    for at, call in situation.requests_of(step).items():
+        if call.target not in situation.places or not _has_clash(situation, call):
+            continue
+        old, new = situation.places_before(at)[call.target], situation.places[call.target]
+        if not new.container and old.host != new.host and ENDS[call.source].host in (old.host, new.host):
+            return True
+    return False
+
+
+def _has_clash(situation: Situation, call: Request) -> bool:
+    """Return whether a client has used a call's ports both directly and through a service."""
+    if not isinstance(call, Datagram | Connect):
+        return False
+    tuple_of = attrgetter("source", "target", "source_port", "port", "version")
+    vias = {it.via for it in situation.past if type(it) is type(call) and tuple_of(it) == tuple_of(call)}
+    return Via.DIRECT in vias and len(vias) > 1
+
+
+def routed_replies_follow_the_hosts_path_mtu(situation: Situation, step: Step) -> bool:
+    """The host routes a service's replies, so it fragments them to a path MTU that it knows. A bridge does not."""
+    if not isinstance(step, Datagram | Ping | Push) or step.size <= ROUTED_MTU:
+        return False
+    if not any(call.source == BEHIND_ROUTER and call.via != Via.DIRECT for call in situation.calls_of(step)):
+        return False
+    path = {BEHIND_ROUTER, ENDS[BEHIND_ROUTER].gateway}
+    return any(isinstance(past, Request) and path <= situation.ends_of(past) for past in situation.past)
+
+
 def conntrack_has_not_seen_direct_connections(situation: Situation, step: Step) -> bool:
     """It first sees one when a guest has moved to a plain port. It picks up data, but finds a FIN or RST `invalid`."""
     if not situation.story.drops_invalid or not isinstance(step, Shutdown | Close):
@@ -281,6 +325,8 @@ AVOIDED = (
     host_calls_its_own_floating_address,
     peers_mix_services_and_addresses,
     moved_ports_stay_with_their_kind_of_port,
+    moved_ports_stay_with_local_or_remote_servers,
+    routed_replies_follow_the_hosts_path_mtu,
     conntrack_has_not_seen_direct_connections,
     replies_need_the_hosts_neighbour_entry,
     tagged_frames_from_a_host,

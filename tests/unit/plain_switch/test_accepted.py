@@ -34,7 +34,7 @@ from tests.plain_switch.steps import (
 )
 from tests.plain_switch.taps import Capture
 
-STORY = Story(("a", "a1", "a2", "a3", "b1", "b2", "c1", "p", "x"), (), places=(("p", "a-port"),))
+STORY = Story(("a", "a1", "a2", "a3", "b1", "b2", "c", "c1", "p", "r", "x"), (), places=(("p", "a-port"),))
 DIRECT, BY_SERVICE = Datagram("a1", "b2"), Datagram("a1", "b2", via=Via.SERVICE)
 DENY_ALL = SetPolicy(Policy(ingress=(), egress=()))
 ALLOW_ALL = SetPolicy(Policy(ingress=(Rule(("anywhere",)),)))
@@ -64,6 +64,12 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
         ((FORWARDING, MoveGuest("p", "a2")), Datagram("p", "a1", via=Via.SERVICE), Datagram("p", "a1")),
         ((Reattach("b1"),), ChangeMac("b1", 1), ChangeMac("a1", 1)),
         ((MoveAddress("a"), Datagram("x", FLOATING), MoveAddress("c1")), Datagram("x", FLOATING), Ping("x", FLOATING)),
+        (
+            (Datagram("a1", "p", via=Via.SERVICE), Datagram("a1", "p"), MoveGuest("p", "c-port")),
+            Datagram("a1", "p"),
+            Datagram("a1", "p", source_port=Port.HIGH),
+        ),
+        ((Ping("r", "c", size=4000),), Ping("r", "a1", via=Via.SERVICE, size=4000), Ping("r", "a1", size=4000)),
         ((), Frame("a", "a1", Content.VLAN), Frame("p", "a1", Content.VLAN)),
         ((BY_SERVICE, Churn("a1", "b2")), Push("b2"), BY_SERVICE),
         ((ALLOW_ALL, Datagram("a1", "x"), Datagram("x", "a2"), DENY_ALL), Push("x"), Push("a2")),
