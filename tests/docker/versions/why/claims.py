@@ -60,7 +60,10 @@ def wrong_changes(report: str, before: Arrivals, after: Arrivals) -> Iterator[st
             if ", for some " not in line and any(works[probe] != is_opened for probe in probes):
                 yield f"packets contradict '{title} {line}'"
             if line.endswith("on which it depends") and not any(probe in changed for probe in probes):
-                yield f"nothing has changed, despite '{title} {line}'"
+                # A container's name resolves to a shared bridge, also if that of its service resolves to the overlay.
+                other_route = _by_container_name(probes[0].reported_as, after)
+                if before[other_route] == is_opened or after[other_route] != is_opened:
+                    yield f"nothing has changed, despite '{title} {line}'"
 
 
 def unnamed_services(output: str, arrivals: Arrivals) -> Iterator[str]:
@@ -93,6 +96,10 @@ def _compared(arrivals: Arrivals) -> Arrivals:
         elif connection.reported_as and connection.kind == "service":
             compared[connection] = connection.reported_as in working
     return compared
+
+
+def _by_container_name(dependency: str, arrivals: Arrivals) -> Connection:
+    return next(it for it in arrivals if it.asked and f"{it.client.name} to {it.asked[0]}" == dependency)
 
 
 def _section(report: str, title: str) -> list[str]:
