@@ -15,6 +15,7 @@ from tests.plain_switch.layout import (
     FLOATING,
     HOSTS,
     MAIN,
+    OUTSIDE,
     PLACES,
     ROUTED_MTU,
     Link,
@@ -300,18 +301,26 @@ def full_maps_forget_udp(situation: Situation, step: Step) -> bool:
 def masquerading_keeps_the_port(situation: Situation, step: Step) -> bool:
     """kube-proxy's own rule gives a host's call of a cluster IP a random port. Ours comes first, and keeps the port.
 
-    Such a call then survives a flush, but it can take the tuple of a direct connection that conntrack has forgotten.
+    Such a call then survives a flush, but it can take the tuple of another connection that conntrack has forgotten.
     """
     if not isinstance(step, Datagram | Connect) or step.source not in EXPOSED:
         return False
     flushes = (at for at, past in enumerate(situation.past) if past == FlushConntrack(step.source))
     forgotten = (past for past in situation.past[: max(flushes, default=0)] if isinstance(past, Datagram | Connect))
     return any(
-        (past.source, past.source_port, past.port) == (step.source, step.source_port, step.port)
+        (past.source_port, past.port) == (step.source_port, step.port)
         and situation.end_at(past.target) == situation.end_at(step.target)
-        and (past.via == Via.CLUSTER_IP) != (step.via == Via.CLUSTER_IP)
+        and _shares_the_hosts_port(past, step)
         for past in forgotten
     )
+
+
+def _shares_the_hosts_port(earlier: Request, hosts_call: Request) -> bool:
+    """Return whether both may leave the host from one port, although kube-proxy's rule would keep them apart."""
+    if earlier.source == hosts_call.source:
+        return (earlier.via == Via.CLUSTER_IP) != (hosts_call.via == Via.CLUSTER_IP)
+    may_be_masqueraded = earlier.source == OUTSIDE or earlier.via != Via.DIRECT
+    return may_be_masqueraded and ENDS[earlier.source].gateway == hosts_call.source and hosts_call.via == Via.CLUSTER_IP
 
 
 AVOIDED = (

@@ -70,6 +70,7 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
             Datagram("a1", "p", source_port=Port.HIGH),
         ),
         ((Ping("r", "c", size=4000),), Ping("r", "a1", via=Via.SERVICE, size=4000), Ping("r", "a1", size=4000)),
+        ((Connect("x", "p"), FlushConntrack("a")), Connect("a", "p", via=Via.CLUSTER_IP), Connect("a", "p")),
         ((), Frame("a", "a1", Content.VLAN), Frame("p", "a1", Content.VLAN)),
         ((BY_SERVICE, Churn("a1", "b2")), Push("b2"), BY_SERVICE),
         ((ALLOW_ALL, Datagram("a1", "x"), Datagram("x", "a2"), DENY_ALL), Push("x"), Push("a2")),
