@@ -71,6 +71,19 @@ def ingress_rules_let_a_server_finish(situation: Situation, step: Step) -> bool:
     )
 
 
+def egress_to_a_host_includes_its_masqueraded_clients(situation: Situation, step: Step) -> bool:
+    """A server addresses an outside client as the host that masquerades it, but the twin's firewall sees the client.
+
+    So a rule that allows UDP to that host lets the server keep sending to a client that is now denied.
+    """
+    if situation.policy is None or situation.policy.egress is None:
+        return False
+    udp_peers = {peer for rule in situation.policy.egress if rule.protocol != "tcp" for peer in rule.peers}
+    if udp_peers.isdisjoint((ENDS[OUTSIDE].gateway, "subnet")):
+        return False
+    return any(isinstance(call, Datagram) and call.source == OUTSIDE for call in _newly_denied(situation, step))
+
+
 def _newly_denied(situation: Situation, step: Step) -> Iterator[Request]:
     """Yield the requests to which a step replies, and which a later policy may have denied."""
     for at, request in situation.requests_of(step).items():
@@ -131,4 +144,5 @@ AVOIDED = (
     policies_take_the_next_speaker_for_the_client,
     replies_through_conntrack_outlive_their_policy,
     ingress_rules_let_a_server_finish,
+    egress_to_a_host_includes_its_masqueraded_clients,
 )

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.plain_switch import accepted, bystanders
-from tests.plain_switch.accepted import disruptions
+from tests.plain_switch.accepted import disruptions, policy_limits
 from tests.plain_switch.layout import FLOATING, Port, Via, mac_of, original_mac
 from tests.plain_switch.observation import Observation, Sighting
 from tests.plain_switch.situation import Situation
@@ -168,3 +168,11 @@ def test_a_bystander_may_overhear_less_than_on_the_twin_but_not_more() -> None:
 def test_only_the_plain_ports_beside_it_may_overhear_a_guest(bystander: str, is_accepted: bool) -> None:
     flooded = frame(bystander, mac_of("p", 1), original_mac("b2"))
     assert (bystanders.compare(after(), [], [flooded]) is None) == is_accepted
+
+
+@pytest.mark.parametrize(
+    ("rule", "is_avoided"), [(Rule(("a",)), True), (Rule(("a",), "tcp"), False), (Rule(("c",)), False)]
+)
+def test_only_udp_egress_to_its_host_lets_a_server_reach_a_newly_denied_outsider(rule: Rule, is_avoided: bool) -> None:
+    denied = after(Datagram("x", "a1"), SetPolicy(Policy(ingress=(), egress=(rule,))))
+    assert policy_limits.egress_to_a_host_includes_its_masqueraded_clients(denied, Push("a1")) == is_avoided
