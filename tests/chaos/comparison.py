@@ -141,7 +141,7 @@ class _Expected:
         is_annotated = {"policy", "all-interfaces"} <= set(self.cluster.features)
         for target in (each for each in self.containers if each.status == "running"):
             host = self.cluster.hosts[target.host]
-            is_covered = is_annotated and target.role == "db" and target.is_attached and not host.has_previous_release
+            is_covered = is_annotated and target.role == "db" and target.is_attached
             for address in target.namespace.bridge_addresses():
                 yield host.name, host.namespace, (address, PORT), not is_covered
 

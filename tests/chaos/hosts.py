@@ -153,9 +153,7 @@ class Cluster:
             first.weave("lock")
         if "policy" in self.features:
             policy = {**POLICY, "metadata": COVERING} if "all-interfaces" in self.features else POLICY
-            # The previous release would remove the annotation.
-            current = min(self.hosts.values(), key=lambda host: host.has_previous_release)
-            current.weave("policy", "apply", "-", data=json.dumps(policy).encode())
+            first.weave("policy", "apply", "-", data=json.dumps(policy).encode())
         if "service" in self.features:
             first.weave("service", "export", SERVICE, str(SERVICE_PORT), "--on", "all", "--to", f"web:{PORT}")
 
