@@ -5,10 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
-from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, FORWARDERS, OUTSIDE, Kind, Via
+from tests.plain_switch.layout import (
+    BEHIND_ROUTER,
+    CONTAINERS,
+    ENDS,
+    FLOATING,
+    FORWARDERS,
+    OUTSIDE,
+    ROUTED_MTU,
+    Kind,
+    Via,
+)
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Reattach, Step, Traffic
+from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Ping, Push, Reattach, Step, Talk, Traffic
+
+IPV6_AND_UDP_HEADERS = 48
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
@@ -93,7 +105,27 @@ def agents_announce_the_mac_that_docker_chose(situation: Situation, step: Step) 
     return any(isinstance(past, Reattach) and past.container == step.container for past in situation.past)
 
 
+def announcements_omit_the_router_flag(situation: Situation, step: Step) -> bool:
+    """Whenever the agent announces a routing container, its neighbours forget the IPv6 path MTUs through it.
+
+    So an end that has learned one may get a second "packet too big" error.
+    """
+    if not isinstance(step, Datagram | Ping | Push):
+        return False
+    ends = _ends_above_routed_mtu(situation, step)
+    return bool(ends) and any(ends & _ends_above_routed_mtu(situation, past) for past in situation.past)
+
+
+def _ends_above_routed_mtu(situation: Situation, step: Step) -> set[str]:
+    """Return the ends with which the client behind the router exchanges IPv6 packets that are too big for its link."""
+    if not isinstance(step, Datagram | Ping | Push | Talk) or step.size + IPV6_AND_UDP_HEADERS <= ROUTED_MTU:
+        return set()
+    pairs = [set(situation.ends_of(call)) for call in situation.calls_of(step) if call.version == 6]
+    return {end for pair in pairs if BEHIND_ROUTER in pair for end in pair} - {BEHIND_ROUTER}
+
+
 AVOIDED = (
+    announcements_omit_the_router_flag,
     conntrack_remembers_denied_datagrams,
     forwarded_calls_count_as_the_forwarders,
     services_behind_a_local_forwarder_cannot_reply,
