@@ -203,6 +203,19 @@ class SpaceRequests:
                 return grantor, taker
         return grantor, None
 
+    def stalled_removers(self, key: WantedRange) -> list[PeerName]:
+        """Return the unreachable hosts whose unfinished removals have made an owner refuse a request.
+
+        A host that is being removed neither grants space nor is granted any.
+        """
+        refusers = [owner for owner, outcome in self.tried(key).items() if outcome is Outcome.REFUSED]
+        if not refusers:
+            return []
+        parties = (self._context.me, *refusers)
+        removals = sorted(takeovers(self._context).items())
+        removers = [remover for remover, record in removals if any(peer in record.targets for peer in parties)]
+        return [remover for remover in removers if not self._context.network.reachable(remover)]
+
     def failure(self, key: WantedRange) -> str:
         """Return why a request for one particular address has failed; empty while it may succeed."""
         request = self._requests.get(key)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
+from core.ipam.allocation.pending_reasons import Obstacle
 from core.ipam.ring.space_requests import REST_MS, SILENCE_MS
 from core.protocol.messages import SpaceRefused
 from core.types import address_of
 from tests.laws.ipam_cluster import Cluster
 from tests.unit.core.ipam.clusters import fill, pending
+from tests.unit.core.ipam.removal.rmpeer import remove
 
 
 def test_refused_space_request_is_sent_to_the_next_owner() -> None:
@@ -70,6 +74,48 @@ def test_allocation_waits_while_all_owners_are_full_and_resumes_after_a_release(
     h2.free("fill3")
     cluster.settle(60_000)
     assert h1.reply(request) == "10.32.0.35/26"
+
+
+def cluster_with_a_dead_remover(target: str) -> Cluster:
+    """Return four hosts, of which only h2 has free addresses. h3 has died while it was removing h1 or h2."""
+    cluster = Cluster(4)
+    h1, h2, remover, voter = cluster.hosts
+    for host, count in ((h1, 15), (remover, 16), (voter, 15)):
+        fill(host, count)
+    cluster.settle()
+    victim = h1 if target == "h1" else h2
+    victim.is_up = voter.is_up = False
+    remove(remover, target, force=True)
+    remover.is_up = False
+    victim.is_up = voter.is_up = True
+    cluster.settle()
+    return cluster
+
+
+@pytest.mark.parametrize("target", ["h1", "h2"], ids=["requester", "owner"])
+def test_dead_remover_that_blocks_a_grant_is_named_with_advice_that_works(target: str) -> None:
+    cluster = cluster_with_a_dead_remover(target)
+    h1 = cluster.hosts[0]
+    request = h1.allocate("more")
+    cluster.settle(60_000)
+    (waiting,) = h1.allocator.describe().pending
+    assert waiting.obstacle is Obstacle.UNREACHABLE
+    assert waiting.why.startswith(
+        "no free address in 10.32.0.0/26: 3 other owners, and transfers are blocked by an unfinished removal on h3 "
+        "(unreachable); wait for them or run 'weave rmpeer h3' (this host has seen h3 unreachable for only"
+    )
+    assert remove(h1, "h3") == "16 IPs taken over from h3"
+    assert str(h1.reply(request)).endswith("/26")
+
+
+def test_dead_remover_is_not_named_if_its_target_has_no_free_address() -> None:
+    cluster = cluster_with_a_dead_remover("h2")
+    h1, h2, *_ = cluster.hosts
+    fill(h2, 16)
+    cluster.settle()
+    h1.allocate("more")
+    cluster.settle(60_000)
+    assert pending(h1)[0].startswith("no free address in 10.32.0.0/26: 3 other owners, none has any")
 
 
 def test_a_claim_in_another_peers_range_moves_that_address_only() -> None:
