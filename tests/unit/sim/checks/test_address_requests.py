@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from core.context import Context
+from core.facts.types import TakeoverRecord
+from core.ipam.ring import space_grants
 from core.ipam.ring.space_grants import SpaceGrants
 from core.protocol.messages import SpaceAsk
 from core.types import PeerName
 from sim import HostSpec, Scenario, Step, play
-from sim.actions import AllocateAddresses, Attach, ClaimAddress
+from sim.actions import AllocateAddresses, Attach, ClaimAddress, CutPower, RemovePeers, Start
 
 HOSTS = (HostSpec("ann"), HostSpec("bob", ("ann",)))
 LOW, HIGH = "net:10.32.0.0/30", "net:10.32.0.4/30"
@@ -48,4 +51,47 @@ def test_owner_must_give_its_last_address_to_a_host_with_a_lower_name(monkeypatc
         return answer(grants, requester, request, is_wanted_here=False)
 
     monkeypatch.setattr(SpaceGrants, "answer", keep_if_wanted)
+    assert play(scenario).violation.startswith("I8: ann has not answered")
+
+
+def with_a_dead_remover(target: str, *later: Step) -> Scenario:
+    """Return a scenario in which cat dies while it is removing a host that returns. Then ann needs bob's addresses."""
+    hosts = (*HOSTS, *(HostSpec(name, ("ann", "bob")) for name in ("cat", "dan", "eve")))
+    steps = (
+        Step(5_000, CutPower(target)),
+        Step(5_000, CutPower("dan")),
+        Step(130_000, RemovePeers("cat", (target,), force=True)),
+        Step(135_000, CutPower("cat")),
+        Step(136_000, Start(target)),
+        Step(260_000, AllocateAddresses("ann", tuple(f"job{number}" for number in range(8)))),
+        *later,
+    )
+    return Scenario("1", hosts, "10.32.0.0/28", "seed", 300_000, steps, core=("ann", "bob", "eve"))
+
+
+@pytest.mark.parametrize("target", ["ann", "bob"], ids=["requester", "owner"])
+def test_request_may_wait_for_a_removal_whose_remover_stays_down(target: str) -> None:
+    report = play(with_a_dead_remover(target))
+    assert not report.violation
+    assert report.waiting
+
+
+def test_request_must_not_wait_for_a_remover_that_was_itself_removed(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = with_a_dead_remover("bob", Step(270_000, RemovePeers("bob", ("cat", "dan"), force=False)))
+    report = play(scenario)
+    assert not report.violation
+    assert not report.waiting
+
+    def also_of_removed_hosts(context: Context) -> dict[PeerName, TakeoverRecord]:
+        return {remover: record for remover, _, record in context.facts.all(TakeoverRecord)}
+
+    monkeypatch.setattr(space_grants, "takeovers", also_of_removed_hosts)
+    assert play(scenario).violation.startswith("I8: ann has not answered")
+
+
+def test_owner_must_grant_if_an_unfinished_removal_names_another_host(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = with_a_dead_remover("eve")
+    assert not play(scenario).violation
+
+    monkeypatch.setattr(SpaceGrants, "answer", lambda *_, **__: "its addresses are being taken over")
     assert play(scenario).violation.startswith("I8: ann has not answered")
