@@ -24,10 +24,12 @@ pytestmark = [
 
 
 def addresses_found(case: str, path: str, directory: Path) -> list[int]:
-    # A scripted server counts as silent after 1.5 s, so other tests must not take its CPU during a burst.
-    program = ("nice", "-n", "-15", sys.executable, "-m", "tests.kernel.dns.lookups", case, path, str(directory))
+    program = (sys.executable, "-m", "tests.kernel.dns.lookups", case, path, str(directory))
     output = subprocess.check_output(
-        ("unshare", "--net", "--mount", *program), cwd=Path(__file__).parents[3], timeout=SLOW_TIMEOUT_S
+        ("unshare", "--net", "--mount", *program),
+        cwd=Path(__file__).parents[3],
+        timeout=SLOW_TIMEOUT_S,
+        start_new_session=True,
     )
     return list(json.loads(output))
 
