@@ -64,6 +64,7 @@ LONG = (
     "tests/docker/versions/test_compose_applications.py",
     "tests/docker/versions/test_dns_relay.py",
     "tests/docker/versions/test_lab.py",
+    "tests/docker/versions/test_why_agrees_with_packets.py",
     "tests/compatibility/test_benchmarks.py",
     "tests/compatibility/test_kernel_5_10.py",
     "tests/compatibility/test_library_versions.py",
