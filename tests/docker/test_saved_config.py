@@ -119,7 +119,6 @@ def test_every_source_of_a_password_survives_restarts(host: SystemdHost, source:
     assert not {"config.json", "key", "token"} & {file.name for file in (host.disk / "var/lib/weave").iterdir()}
 
 
-@pytest.mark.nightly("restarts real agents many times")
 def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> None:
     line = launch(host, *NO_DOCKER, "--no-restart", "--data-dir=/var/lib/other", "--secure")
     assert run(host, "weave", "token") == line
@@ -260,7 +259,6 @@ def test_overlapping_commands_take_turns(host: SystemdHost) -> None:
     assert "--dns-ttl 7" in status
 
 
-@pytest.mark.nightly("restarts real agents many times")
 def test_another_data_directory_keeps_the_key_until_a_reset(host: SystemdHost) -> None:
     launch(host, *NO_DOCKER, "--join", TOKEN)
     run(host, "weave", "stop")

@@ -37,8 +37,8 @@ SCENARIO = Scenario(
 WORKERS = os.cpu_count() or 1
 
 
-@pytest.mark.nightly("many simulations")
-@pytest.mark.parametrize("host", [A, B])
+@pytest.mark.system
+@pytest.mark.parametrize("host", [A, pytest.param(B, marks=pytest.mark.nightly("a further variant"))])
 def test_no_crash_between_two_effects_violates_an_invariant(host: HostIndex) -> None:
     cases = list(crash_points(SCENARIO, host))
     assert len(cases) > 200

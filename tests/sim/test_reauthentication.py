@@ -27,7 +27,7 @@ def secrets(network: LosslessNetwork, host: int) -> set[str]:
     return {item.session for item in objects if isinstance(item, EspAssociation | Tunnel)}
 
 
-@pytest.mark.nightly("large or long simulations")
+@pytest.mark.system
 def test_session_keys_are_replaced_within_five_hours_each_time() -> None:
     network = LosslessNetwork(MIXED, password=True)
     by_hour = []

@@ -18,10 +18,10 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = [pytest.mark.nightly("starts many real agents"), NEEDS_PRIVILEGES]
+pytestmark = NEEDS_PRIVILEGES
 TWO = lab_file(f"wnpr{os.getpid()}", "AB", launch=("--no-dns",), containers=("A.a", "B.b"))
 CHANGES = (("none", "first"), ("first", "second"), ("second", "none"))
-"""`make test` runs only the first change; `make test-passwords` runs all."""
+"""`make test-system` runs only the first change; `make test-passwords` runs all."""
 FAKE_CLOCK = """
 import os, time
 real = time.time_ns

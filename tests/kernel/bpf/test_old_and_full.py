@@ -266,9 +266,13 @@ def bystander_on(host: Host, number: int) -> Bystander:
     return Bystander(namespace.path)
 
 
-@pytest.mark.nightly("floods of packets or connections")
 @pytest.mark.parametrize(
-    ("seed", "policies"), [(0, (NO_POLICY,)), (1, POLICIES), (2, POLICIES)], ids=["no policy", "seed 1", "seed 2"]
+    ("seed", "policies"),
+    [
+        pytest.param(0, (NO_POLICY,), id="no policy", marks=pytest.mark.nightly("a further variant")),
+        pytest.param(1, POLICIES, id="seed 1", marks=pytest.mark.system),
+        pytest.param(2, POLICIES, id="seed 2", marks=pytest.mark.nightly("a further variant")),
+    ],
 )
 def test_allowed_traffic_arrives_and_no_other(world: PolicyWorld, seed: int, policies: Sequence[Listed]) -> None:
     with contextlib.ExitStack() as stack:

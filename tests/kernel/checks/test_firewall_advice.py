@@ -21,7 +21,6 @@ from tests.support.download_cache import UnavailableError
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
-    pytest.mark.nightly("further firewalls"),
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
 ]
@@ -173,6 +172,7 @@ def test_advice_for_the_mesh_lets_no_other_port_reply(host: FirewalledHost, prog
     check_advice(host, drop_all(program, "output"), "TCP 6783", control, [ssh])
 
 
+@pytest.mark.nightly("further firewalls")
 def test_advice_for_firewalld_states_that_a_zone_also_opens_the_host(host: FirewalledHost, tmp_path: Path) -> None:
     host.add_bridge("docker_gwbridge", "172.18.0")
     try:
@@ -183,6 +183,7 @@ def test_advice_for_firewalld_states_that_a_zone_also_opens_the_host(host: Firew
     assert "every port of this host" in blocked.advice.partition("run: ")[0]
 
 
+@pytest.mark.nightly("further firewalls")
 def test_advice_for_a_service_that_firewalld_blocks_has_no_command(host: FirewalledHost, tmp_path: Path) -> None:
     host.reconcile(Listener("tcp", BRIDGE, 5432, ((HOST, 80),)))
     try:

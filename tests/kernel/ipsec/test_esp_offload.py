@@ -11,7 +11,7 @@ import pytest
 from tests.support import guest
 
 SKIP_REASON = guest.why_no_guest()
-pytestmark = [pytest.mark.nightly("boots a guest kernel"), pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
+pytestmark = pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)
 Results = dict[str, Any]
 
 

@@ -37,7 +37,7 @@ from tests.kernel.hostile_world import (
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.nightly("floods of packets or connections"), NEEDS_PRIVILEGES]
+pytestmark = NEEDS_PRIVILEGES
 KINDS = ("random", "truncated", "replayed", "reordered", "forged")
 COUNT = 250_000
 """Datagrams per kind, port and pair of hosts."""
