@@ -93,9 +93,11 @@ system-kubernetes:
 system-compute:
 	$(call run-part,$(COMPUTE) --numprocesses=2 $(BY_FILE),nice)
 
-# Every directory that no other part names.
+# Every directory that no other part names. At night this is the longest part, and two workers would leave a CPU idle.
+DAEMON_WORKERS = $(if $(filter test-compatibility,$(TARGET)),4,2)
 system-daemons:
-	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) --numprocesses=2 $(BY_FILE))
+	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) \
+		--numprocesses=$(DAEMON_WORKERS) $(BY_FILE))
 
 # The Debian package on whole virtual machines: README's commands, ESP, reboots and arm64. Not in CI.
 test-machines: privileges $(READY)-machines
