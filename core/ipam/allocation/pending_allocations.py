@@ -295,7 +295,6 @@ class AddressFinder:
             return Delay(Obstacle.ASKED, why)
         lost = [peer for peer in tried if tried[peer] in (Outcome.UNREACHABLE, Outcome.SILENT)]
         other_ring = [peer for peer in tried if tried[peer] is Outcome.ELSEWHERE]
-        removers = [peer for peer in self._space_requests.stalled_removers(key) if peer not in lost]
         others = "1 other owner" if count == 1 else f"{count} other owners"
         problem, remedies = f"no free address in {subnet}: {others}", []
         if WEAVE_NET in lost:
@@ -303,19 +302,26 @@ class AddressFinder:
             remedies.append(f"some belong to {WEAVE_NET}: {STILL_ON_WEAVE_NET}")
         if lost:
             problem += f", {len(lost)} unreachable ({self._labels.listed(lost)})"
-        if removers:
-            names = self._labels.listed(removers)
-            problem += f", and transfers are blocked by an unfinished removal on {names} (unreachable)"
-        if absent := [*lost, *removers]:
-            caveat = removal_caveat(self._context, absent)
-            remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(absent)}'{caveat}")
+            caveat = removal_caveat(self._context, lost)
+            remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'{caveat}")
         if other_ring:
             problem += f", {len(other_ring)} launched with other settings since ({self._labels.listed(other_ring)})"
             remedies.append("use 'weave set' to give them the --ipalloc-range and --ipalloc-init of this host")
         if not remedies:
-            return Delay(Obstacle.FULL, f"{problem}, none has any: {RANGE_FULL_HINT}")
-        obstacle = Obstacle.UNREACHABLE if absent or not other_ring else Obstacle.ELSEWHERE
+            return Delay(Obstacle.FULL, f"{problem}, {self._why_none_grants(key)}")
+        obstacle = Obstacle.UNREACHABLE if lost or not other_ring else Obstacle.ELSEWHERE
         return Delay(obstacle, f"{problem}; {'; '.join(remedies)}")
+
+    def _why_none_grants(self, key: WantedRange) -> str:
+        """Return why no owner grants space, and what to do. An owner that refuses during a removal may also be full."""
+        removers = self._space_requests.stalled_removers(key)
+        if not removers:
+            return f"none has any: {RANGE_FULL_HINT}"
+        return (
+            f"none grants any, possibly because of an unfinished removal on {self._labels.listed(removers)} "
+            f"(unreachable); wait for them or run 'weave rmpeer {self._labels.typed(removers)}'"
+            f"{removal_caveat(self._context, removers)}; if that does not help, {RANGE_FULL_HINT}"
+        )
 
 
 TIMEOUT_TIMER = "ipam/patience"

@@ -30,7 +30,7 @@ class Obstacle(Enum):
     UNOWNED = "unowned"
     """The address was granted to another host, and its owner is not known here."""
     UNREACHABLE = "unreachable"
-    """No reachable host can grant an address, and an owner or a host with an unfinished removal is unreachable."""
+    """No reachable host has a free address, and some owners are unreachable."""
     ELSEWHERE = "elsewhere"
     """No host has a free address, and some owners have moved to another range or ring."""
     FULL = "full"

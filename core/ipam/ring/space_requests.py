@@ -204,9 +204,9 @@ class SpaceRequests:
         return grantor, None
 
     def stalled_removers(self, key: WantedRange) -> list[PeerName]:
-        """Return the unreachable hosts whose unfinished removals have made an owner refuse a request.
+        """Return the unreachable hosts whose unfinished removals may have made an owner refuse a request.
 
-        A host that is being removed neither grants space nor is granted any.
+        A host that is being removed grants no space, and gets none from the hosts that have voted for its removal.
         """
         refusers = [owner for owner, outcome in self.tried(key).items() if outcome is Outcome.REFUSED]
         if not refusers:

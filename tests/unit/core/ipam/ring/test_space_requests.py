@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from core.ipam.allocation.pending_reasons import Obstacle
+from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
 from core.ipam.ring.space_requests import REST_MS, SILENCE_MS
 from core.protocol.messages import SpaceRefused
 from core.types import address_of
 from tests.laws.ipam_cluster import Cluster
 from tests.unit.core.ipam.clusters import fill, pending
-from tests.unit.core.ipam.removal.rmpeer import remove
+from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
 
 
 def test_refused_space_request_is_sent_to_the_next_owner() -> None:
@@ -76,11 +76,11 @@ def test_allocation_waits_while_all_owners_are_full_and_resumes_after_a_release(
     assert h1.reply(request) == "10.32.0.35/26"
 
 
-def cluster_with_a_dead_remover(target: str) -> Cluster:
-    """Return four hosts, of which only h2 has free addresses. h3 has died while it was removing h1 or h2."""
+def cluster_with_a_dead_remover(target: str, *, remover_leases: int = 16) -> Cluster:
+    """Return four hosts. h3 has died while it was removing h1 or h2, and by default only h2 has free addresses."""
     cluster = Cluster(4)
     h1, h2, remover, voter = cluster.hosts
-    for host, count in ((h1, 15), (remover, 16), (voter, 15)):
+    for host, count in ((h1, 15), (remover, remover_leases), (voter, 15)):
         fill(host, count)
     cluster.settle()
     victim = h1 if target == "h1" else h2
@@ -99,10 +99,11 @@ def test_dead_remover_that_blocks_a_grant_is_named_with_advice_that_works(target
     request = h1.allocate("more")
     cluster.settle(60_000)
     (waiting,) = h1.allocator.describe().pending
-    assert waiting.obstacle is Obstacle.UNREACHABLE
+    assert waiting.obstacle is Obstacle.FULL, "the range may really be full, so clients must not wait for ever"
+    assert waiting.why.endswith(RANGE_FULL_HINT)
     assert waiting.why.startswith(
-        "no free address in 10.32.0.0/26: 3 other owners, and transfers are blocked by an unfinished removal on h3 "
-        "(unreachable); wait for them or run 'weave rmpeer h3' (this host has seen h3 unreachable for only"
+        "no free address in 10.32.0.0/26: 3 other owners, none grants any, possibly because of an unfinished removal "
+        "on h3 (unreachable); wait for them or run 'weave rmpeer h3' (this host has seen h3 unreachable for only"
     )
     assert remove(h1, "h3") == "16 IPs taken over from h3"
     assert str(h1.reply(request)).endswith("/26")
@@ -116,6 +117,31 @@ def test_dead_remover_is_not_named_if_its_target_has_no_free_address() -> None:
     h1.allocate("more")
     cluster.settle(60_000)
     assert pending(h1)[0].startswith("no free address in 10.32.0.0/26: 3 other owners, none has any")
+
+
+def test_reachable_remover_is_not_named() -> None:
+    cluster = Cluster(4)
+    h1, h2, remover, voter = cluster.hosts
+    for host, count in ((h1, 15), (remover, 16), (voter, 15)):
+        fill(host, count)
+    cluster.settle()
+    h2.is_up = False
+    request_removal(remover, "h2")
+    h2.is_up = True
+    cluster.settle(1_000)
+    request = h1.allocate("more")
+    cluster.settle(1_000)
+    assert "rmpeer" not in pending(h1)[0]
+    cluster.settle(60_000)
+    assert str(h1.reply(request)).endswith("/26")
+
+
+def test_dead_remover_with_free_addresses_is_named_only_as_an_owner() -> None:
+    cluster = cluster_with_a_dead_remover("h2", remover_leases=0)
+    h1 = cluster.hosts[0]
+    h1.allocate("more")
+    cluster.settle(60_000)
+    assert "3 other owners, 1 unreachable (h3); wait for them or run 'weave rmpeer h3' (" in pending(h1)[0]
 
 
 def test_a_claim_in_another_peers_range_moves_that_address_only() -> None:
