@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from core.context import Context
 from core.facts.types import TakeoverRecord
+from core.ipam.removal.takeover import Takeover
 from core.ipam.ring import space_grants
+from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.space_grants import SpaceGrants
 from core.protocol.messages import SpaceAsk
 from core.types import PeerName
@@ -94,4 +98,42 @@ def test_owner_must_grant_if_an_unfinished_removal_names_another_host(monkeypatc
     assert not play(scenario).violation
 
     monkeypatch.setattr(SpaceGrants, "answer", lambda *_, **__: "its addresses are being taken over")
+    assert play(scenario).violation.startswith("I8: ann has not answered")
+
+
+def test_target_of_an_unfinished_removal_must_allocate_its_own_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Space, "lowest_free", lambda *_, **__: None)
+    assert play(with_a_dead_remover("ann")).violation.startswith("I8: ann has not answered")
+
+
+def test_request_must_not_wait_for_a_remover_that_returns(monkeypatch: pytest.MonkeyPatch) -> None:
+    beyond_the_removers_share = Step(261_000, AllocateAddresses("ann", ("job8", "job9")))
+    scenario = replace(with_a_dead_remover("bob", beyond_the_removers_share), core=("ann", "bob", "cat", "eve"))
+    assert not play(scenario).violation
+
+    monkeypatch.setattr(Takeover, "_withdraw", lambda *_: None)
+    assert play(scenario).violation.startswith("I8: ann has not answered")
+
+
+def test_owner_that_has_not_voted_for_the_removal_must_grant(monkeypatch: pytest.MonkeyPatch) -> None:
+    founders = ("ann", "bob", "cat", "dan")
+    hosts = (
+        *(HostSpec(name, () if name == "dan" else ("dan",), among=founders) for name in founders),
+        HostSpec("eve", ("dan",), ring="observer", starts=False),
+    )
+    steps = (
+        Step(5_000, CutPower("ann")),
+        Step(5_000, CutPower("bob")),
+        Step(130_000, RemovePeers("cat", ("ann",), force=True)),
+        Step(135_000, CutPower("cat")),
+        # The new host changes the list of voters, so bob does not vote when it returns.
+        Step(136_000, Start("eve")),
+        Step(140_000, Start("ann")),
+        Step(200_000, Start("bob")),
+        Step(260_000, AllocateAddresses("ann", tuple(f"job{number}" for number in range(8)))),
+    )
+    scenario = Scenario("1", hosts, "10.32.0.0/28", "seed", 300_000, steps, core=("ann", "bob", "dan", "eve"))
+    assert not play(scenario).violation
+
+    monkeypatch.setattr(SpaceGrants, "answer", lambda *_, **__: "you are being removed")
     assert play(scenario).violation.startswith("I8: ann has not answered")
