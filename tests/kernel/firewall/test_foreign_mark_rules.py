@@ -14,6 +14,11 @@ from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 REMOTE, PORT, EXPORTED = "10.32.0.2", 8000, 80
+# Only the request counts. The kernel's own IGMP and MLD reports have arbitrary marks, because `mark` shares its place
+# in `struct sk_buff` with `reserved_tailroom`.
+ON_BRIDGE = f"oifname weave udp dport {PORT}"
+IN_TUNNEL = f"udp dport 6784 @th,224,16 0x0800 @th,312,8 17 @th,416,16 {PORT}"
+"""The raw matches are the EtherType, the IP protocol and the destination port of the inner frame."""
 RULES = """
 table ip theirs; delete table ip theirs
 table ip theirs {{
@@ -44,12 +49,12 @@ def marks_seen(world: World, mark: int, *, hook: str, packets: str) -> set[int]:
 
 @pytest.mark.parametrize("hook", ["forward priority 0", "postrouting priority -150", "postrouting priority 1000000"])
 def test_chain_that_saves_or_compares_a_mark_sees_no_bit_of_ours(world: World, hook: str) -> None:
-    assert marks_seen(world, 2, hook=hook, packets="oifname weave") == {2}
+    assert marks_seen(world, 2, hook=hook, packets=ON_BRIDGE) == {2}
 
 
 @pytest.mark.parametrize("masquerade_request", [0x4000, 0x40000], ids=["kube-proxy", "tailscale"])
 def test_tunnel_loses_a_request_for_masquerading_and_keeps_other_bits(world: World, masquerade_request: int) -> None:
     """With 0x80000, Tailscale keeps its own packets out of its tunnel."""
     others, reserved = 0x80002, 0x1F000000
-    seen = marks_seen(world, masquerade_request | others, hook="output priority 0", packets="udp dport 6784")
-    assert {mark & ~reserved for mark in seen} - {0} == {others}
+    seen = marks_seen(world, masquerade_request | others, hook="output priority 0", packets=IN_TUNNEL)
+    assert {mark & ~reserved for mark in seen} == {others}
