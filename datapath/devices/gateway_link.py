@@ -29,7 +29,7 @@ MTU = 65_535
 def ensure(programs: Callable[[], Mapping[str, int]], bridge: str, netns: str) -> bool:
     """Connect the bridge to the gateway in `netns`; return whether the link was missing.
 
-    `programs` returns the descriptors of the eBPF programs that are loaded so far. Raises: OSError.
+    `programs` returns the descriptors of the gateway's eBPF programs, if they can be loaded yet. Raises: OSError.
     """
     master, link, fds = find_bridge(bridge), find(OUTER), programs()
     if not all(name in fds for _, name in PROGRAMS):
