@@ -55,7 +55,10 @@ def cloud_kernel(suite: str) -> Path:
     """Return a directory with the current kernel of a suite for virtual machines. Raises: UnavailableError."""
     meta = _unpacked(suite, "cloud-meta", ("linux-image-cloud-amd64",), with_dependencies=False)
     package = re.findall(r"linux-image-\d\S+", (meta / INSTALLED).read_text())[0]
-    return _unpacked(suite, "cloud-image", (package,), with_dependencies=False)
+    image = _unpacked(suite, "cloud-image", (package,), with_dependencies=False)
+    # After Debian 13, that package only depends on those with the files.
+    parts = re.findall(r"linux-(?:base|binary|modules)-\d\S+", (image / INSTALLED).read_text())
+    return _unpacked(suite, "cloud-parts", tuple(parts), with_dependencies=False) if parts else image
 
 
 def guest_tools() -> Path:

@@ -46,7 +46,9 @@ def prepare(kernel: Path, directory: Path) -> BootFiles:
         subprocess.run((directory / "depmod", "--basedir", base, modules.name), check=True)
     _write_script(tools / "modprobe", f'#!/bin/sh\nexec {directory}/modprobe -d {base} -S {modules.name} "$@"\n')
     initramfs = _initramfs(directory, packages / "bin/busybox", tools / "modprobe")
-    return BootFiles(next((kernel / "boot").glob("vmlinuz-*")), initramfs, modules, tools)
+    # After Debian 13, the package has the image beside the modules.
+    image = next((kernel / "boot").glob("vmlinuz-*"), modules / "vmlinuz")
+    return BootFiles(image, initramfs, modules, tools)
 
 
 def _initramfs(directory: Path, busybox: Path, modprobe: Path) -> Path:

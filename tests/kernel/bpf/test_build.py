@@ -25,5 +25,5 @@ def test_ebpf_object_matches_a_fresh_build_of_the_source(tmp_path: Path) -> None
 
 @NEEDS_PRIVILEGES
 def test_every_program_leaves_this_kernels_verifier_a_margin() -> None:
-    """Linux 5.10 needs far more steps; `tests/compatibility/test_kernel_5_10.py` checks that."""
+    """The count differs between kernels, so `tests/compatibility` checks it on the oldest and the newest."""
     assert {name: steps for name, steps in verifier_steps().items() if steps >= BUDGET} == {}
