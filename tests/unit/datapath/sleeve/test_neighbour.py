@@ -14,6 +14,7 @@ from datapath.sleeve.control import Epochs, Path
 from datapath.sleeve.encoder import CAPACITY_MAX
 from datapath.sleeve.neighbour import (
     FASTDP,
+    RECONNECT_MS,
     SLEEVE,
     STREAM,
     STREAM_AFTER_MS,
@@ -117,6 +118,22 @@ def test_only_an_acceptor_whose_replies_are_lost_changes_its_source_address() ->
     world.run(5_000)
     assert not follows(acceptor), "the two ends would chase each other"
     assert acceptor.has_moved(("198.18.0.1", 20_000), "192.0.2.7")
+
+
+@pytest.mark.parametrize(
+    ("arrives_from", "renewing"),
+    [((0, 1), []), ((1,), [0, 1]), ((0,), [0]), ((), [0, 1])],
+    ids=["both ways", "only to the dialler", "only to the acceptor", "neither way"],
+)
+def test_dialler_renews_its_socket_until_the_sleeve_is_up_and_the_acceptor_until_it_hears(
+    arrives_from: tuple[int, ...], renewing: list[int]
+) -> None:
+    world, renewals = World(), [0, 0]
+    for _ in range(4 * RECONNECT_MS // 1_000):
+        world.run(1_000, lambda number, *_: number in arrives_from)
+        for number, end in enumerate(world.ends):
+            renewals[number] += end.me.next_remote(world.now_ms) is not None
+    assert renewals == [4 * (number in renewing) for number in (0, 1)]
 
 
 def test_a_replayed_probe_is_ignored() -> None:
