@@ -73,6 +73,19 @@ def test_a_host_with_a_token_stays_encrypted_until_an_explicit_change(
     assert launch().key is None
 
 
+def test_a_saved_token_is_checked_only_before_it_is_shown(
+    launch: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = launch(JOINED, password="secret")
+    with monkeypatch.context() as patch:
+        patch.setattr("adapters.shared.saved_config.stretched", pytest.fail)
+        assert launch("--resume").token_password == "secret"
+    (tmp_path / "token").write_text(encode("of another network", "here"))
+    launch("--resume")
+    plan = launch(SECURE)
+    assert (plan.key, plan.token_password) == (first.key, "")
+
+
 def test_launch_without_resume_does_not_reuse_a_saved_password(launch: Launcher) -> None:
     launch(password="secret")
     assert launch().key is None
