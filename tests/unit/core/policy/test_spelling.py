@@ -105,6 +105,13 @@ def test_what_has_no_effect_is_accepted_with_a_warning(right: str, odd: str, war
     assert warning in text
 
 
+@pytest.mark.parametrize("version", ["projectcalico.org/v3", "crd.antrea.io/v1beta1", "[networking.k8s.io/v1]"])
+def test_a_policy_of_another_program_is_refused_for_its_api_version(version: str) -> None:
+    foreign = FILE.replace("networking.k8s.io/v1", version).replace("podSelector: {}", "selector: app == 'db'")
+    with pytest.raises(PolicyError, match=r"apiVersion must be networking\.k8s\.io/v1, not "):
+        warnings(foreign)
+
+
 def test_rules_need_no_policy_types() -> None:
     assert warnings(FILE.replace(TYPES, "  ingress: []\n  egress: [{}]")) == []
 
