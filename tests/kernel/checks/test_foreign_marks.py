@@ -67,6 +67,25 @@ def test_doctor_reports_the_wg_quick_rule_that_overwrites_packet_marks(lab: Lab)
         run_on_a(lab, "nft", "delete", "table", "ip", "wg-quick-wg0")
 
 
+@pytest.mark.parametrize(
+    ("rule", "advice"),
+    [
+        pytest.param("meta mark set ct mark & 0xff00", ["TS_DEBUG_FIREWALL_MODE=iptables"], id="Tailscale 1.98"),
+        pytest.param("ct mark & 0xff0000 != 0 meta mark set ct mark & 0xff0000", [], id="Tailscale 1.100"),
+        pytest.param("meta mark set ct mark & 0xff", ["restrict the rule"], id="another program"),
+    ],
+)
+def test_doctor_does_not_advise_editing_a_rule_of_tailscale(lab: Lab, rule: str, advice: list[str]) -> None:
+    chain = f"chain PREROUTING {{ type filter hook prerouting priority mangle; ct state established,related {rule}; }}"
+    run_on_a(lab, "nft", f"table ip6 mangle {{ {chain}; }}")
+    try:
+        findings = run_in(str(lab.namespace("A").path), lambda: list(mark_findings("weave")))
+    finally:
+        run_on_a(lab, "nft", "delete", "table", "ip6", "mangle")
+    assert len(findings) == len(advice)
+    assert all(text in finding.advice for text, finding in zip(advice, findings, strict=True))
+
+
 def test_export_on_a_second_uplink_works_after_the_advice_is_followed() -> None:
     text = lab_file(f"wnfm{os.getpid()}", {"A": {}, "isp": NO_AGENT}, launch=consensus(1), attached=("A.a",))
     with quiet_lab(text) as lab, run_in(World(lab).path("A.a"), lambda: socket.create_server(("", 80))):
