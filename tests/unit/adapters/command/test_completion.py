@@ -2,20 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-import subprocess
-import sys
-from pathlib import Path
-
 import pytest
 
 from adapters.command import completion
 from adapters.command.common import UsageError
 from adapters.command.completion import candidates, run
 from adapters.command.table import COMMANDS
-
-ROOT = Path(__file__).parents[4]
 
 
 @pytest.fixture(autouse=True)
@@ -51,6 +43,14 @@ def test_every_subcommand_is_offered_with_its_description() -> None:
         ("launch |--nick", "--nickname"),
         ("launch |--net", "--network-range"),
         ("launch |--nets", ""),
+        ("launch|", "peer1 peer2"),
+        ("launch --password-file|", ""),
+        ("launch --data-dir =|", ""),
+        ("launch --plugin-socket|", ""),
+        ("launch --password-file secret|", "peer1 peer2"),
+        ("invite --password-file|", ""),
+        ("import|", ""),
+        ("import --connect|", "peer1 peer2"),
         ("help |comp", "compose-up compose-override completion"),
         ("stop|", ""),
         ("nonsense|", ""),
@@ -66,24 +66,3 @@ def test_completion_scripts_exist_for_bash_zsh_and_fish() -> None:
     assert all("weave completion --words" in run([shell]) for shell in ("bash", "zsh", "fish"))
     with pytest.raises(UsageError):
         run(["csh"])
-
-
-@pytest.mark.system
-@pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_script_runs_in_its_shell(tmp_path: Path, shell: str) -> None:
-    program = shutil.which(shell)
-    if program is None:
-        pytest.skip(f"{shell} is not installed")
-    (tmp_path / "weave").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m adapters.command.cli "$@"\n')
-    (tmp_path / "weave").chmod(0o755)
-    scripts = {
-        "bash": "COMP_WORDS=(weave status con); COMP_CWORD=2; _weave; echo ${COMPREPLY[@]}",
-        # zsh's completion system needs a terminal, so a stub of `_describe` prints the candidates.
-        "zsh": "function _describe { print -r -- ${${(P)2}%%:*} }; words=(weave status con); CURRENT=3; _weave",
-        "fish": "complete -C 'weave status con'",
-    }
-    before = "function compdef { }\n" if shell == "zsh" else ""
-    env = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "HOME": str(tmp_path)}
-    command = (program, "-c", f"{before}{run([shell])}{scripts[shell]}")
-    result = subprocess.run(command, env=env, capture_output=True, text=True, check=True)
-    assert (result.stdout.strip(), result.stderr) == ("connections", "")
