@@ -17,12 +17,15 @@ from sim.faults.disks import BackUp, RollBack
 from sim.faults.generator import DOWN_MS, GeneratorContext, Schedule
 from sim.faults.machines import CutPower, Kill, Start, starting
 from sim.faults.operators import ConnectTo, ForgetAddress, ForgetTarget, ReplaceTargets, ResetHost
+from sim.faults.restores import short_restore
 from sim.faults.turnover import Renumber, Retire
 from sim.simulation import Simulation
 from sim.world.host import Host
 
 FIRST_MS, PAUSE_MS = 40_000, (1_000, 70_000)
 """When the network has settled, and the interval between two changes from then on."""
+SHORT_RESTORE_PROBABILITY, SHORT_RESTORE_MS = 0.5, (5_000, 8_000)
+"""Some histories begin with a short restore of the first host, which is over by `FIRST_MS`."""
 ENDING_MS = 140_000
 """The time that is left for the last restart, and for the hosts to reconnect."""
 OUTAGE_MS = (20_000, 120_000)
@@ -39,6 +42,9 @@ def schedule_history(simulation: Simulation, schedule: Schedule, seed: str) -> N
     """Schedule the changes of a run, and its ending."""
     context = GeneratorContext(simulation, schedule, random.Random(f"{seed}/history"))
     changes = [change for change, weight in CHANGES.items() for _ in range(weight * context.entropy.randint(0, 2))]
+    server = GeneratorContext(simulation, schedule, random.Random(f"{seed}/short-restore"))
+    if server.entropy.random() < SHORT_RESTORE_PROBABILITY:
+        server.later(SHORT_RESTORE_MS, partial(short_restore, server))
     schedule.every(FIRST_MS, PAUSE_MS, context.entropy, partial(_change, context, changes or list(CHANGES)))
     schedule.plan(simulation.scenario.until_ms - ENDING_MS, partial(_restart_all, context))
 

@@ -1,4 +1,4 @@
-"""Simulates the restore of a server that dials no peer, and that boots with its containers before any peer is back."""
+"""Simulates the restore of a server that dials no peer, and that runs on its backup before any peer is back."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from functools import partial
 
 from sim.action import Action, HostIndex
 from sim.faults import docker_plugin, policies
+from sim.faults.concurrent_writes import NAMESPACED_SPECS
 from sim.faults.disks import BackUp, RollBack
 from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.faults.links import Heal, Split
@@ -17,6 +18,8 @@ STALE_PROBABILITY = 0.4
 """Probability that the last host misses the changes after the backup, and is the first to reconnect."""
 SPREAD_MS = (1_100, 2_500)
 """Time for a change to reach the other hosts' disks. Meanwhile, the server should not give addresses away."""
+ALONE_MS = (16_000, 18_000)
+"""Time until a host that reaches no peer has stopped waiting for one, and saves its changes."""
 
 
 def restores(context: GeneratorContext) -> Iterator[Action]:
@@ -45,3 +48,23 @@ def _restore(context: GeneratorContext, stale: tuple[HostIndex, ...]) -> Iterato
     yield from (RollBack(SERVER), Heal(), Split((SERVER, *stale)), Start(SERVER))
     yield from docker_plugin.restart_all(context, context.simulation.world.hosts[SERVER])
     context.later(REPAIR_MS[0], lambda: iter((Heal(),)))
+
+
+def short_restore(context: GeneratorContext) -> Iterator[Action]:
+    """Restore the server from a backup that lacks only one change of a policy. It then changes that policy again.
+
+    The server may thereby overwrite every fact whose sequence number it has reused.
+    """
+    specs = context.entropy.choices(NAMESPACED_SPECS, k=4)
+    first, lost, *later = (policies.ApplyPolicy(SERVER, 1, spec) for spec in specs)
+    steps: list[tuple[tuple[int, int], tuple[Action, ...]]] = [
+        (SPREAD_MS, (BackUp(SERVER), lost)),
+        (SPREAD_MS, (RollBack(SERVER), Split((SERVER,)), Start(SERVER), later[0])),
+        (ALONE_MS, (later[1],)),
+        (SPREAD_MS, (Heal(),)),
+    ]
+    yield first
+    delay_ms = 0
+    for span_ms, actions in steps:
+        delay_ms += context.entropy.randint(*span_ms)
+        context.later((delay_ms, delay_ms), partial(iter, actions))

@@ -166,6 +166,8 @@ class Describer:
         prefix, _, rest = key.partition("/")
         first, _, second = rest.partition("/")
         match prefix:
+            case "peer" if first == "started":
+                return f"{writer} has restarted"
             case "link":
                 return f"{writer} is disconnected from {self.peer(rest)}"
             case "ip" if HEX.fullmatch(second):
