@@ -8,7 +8,20 @@ import pytest
 
 from core.events import PolicySet
 from core.facts.types import ServiceRecord
-from sim.actions import ApplyPolicy, BackUp, Export, Kill, RemovePolicy, RemoveService, RollBack, Start
+from sim.actions import (
+    ApplyPolicy,
+    BackUp,
+    CutPower,
+    Export,
+    Heal,
+    Kill,
+    RemovePeers,
+    RemovePolicy,
+    RemoveService,
+    RollBack,
+    Split,
+    Start,
+)
 from sim.scenario import HostSpec
 from tests.sim.named_networks import SHOP, Network
 from tests.unit.sim.watched import A, B, C
@@ -53,3 +66,27 @@ def test_changes_and_removals_after_the_backup_survive(containers: int, order: t
     perform(Kill(B), Start(B), RemovePolicy(A, 3))
     network.settle()
     assert [len(definitions(network, host)[0]) for host in (A, B, C)] == [2] * 3
+
+
+def test_a_removal_that_a_restore_has_undone_can_be_repeated_on_the_restored_host() -> None:
+    network = Network(hosts=HOSTS, allow=("amnesia",), resume=True)
+    dead = network.world.hosts[C].config.peer
+
+    def is_owner() -> list[bool]:
+        rings = (network.world.hosts[host].replica.allocator.ring for host in (A, B))
+        return [any(run.owner == dead for run in ring.view().runs) for ring in rings]
+
+    def perform(*actions: object) -> None:
+        assert all(network.perform(*actions))
+        network.wait(60_000)
+
+    perform(BackUp(A), CutPower(C))
+    perform(RemovePeers(A, (C,), force=False))
+    assert is_owner() == [False, False]
+    perform(RollBack(A), Split((A,)), Start(A))
+    network.start(A, SHOP, 12)
+    perform(Heal())
+    assert is_owner() == [True, True], "the manual's warning is outdated"
+    perform(RemovePeers(A, (C,), force=False))
+    assert is_owner() == [False, False]
+    assert network.are_equal()
