@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import socket
 import threading
 from collections.abc import Iterator
@@ -103,6 +104,24 @@ def encrypted() -> Iterator[UdpBlockedPair]:
         yield created
     finally:
         created.remove()
+
+
+def test_udp_that_is_blocked_in_one_direction_costs_no_traffic_and_no_sockets(encrypted: UdpBlockedPair) -> None:
+    """Datagrams reach only the dialling host, which therefore keeps renewing its socket."""
+    one, two = encrypted.hosts
+
+    def sockets() -> list[str]:
+        return re.findall(r"ino:\d+", one.sh("ss", "-Huane", "dst", "198.18.0.2").stdout)
+
+    one.run(lambda: sh("nft", "delete table ip deaf"))
+    one.wait(lambda: "one way only" in getattr(one.last(SLEEVE), "why", ""), 30)
+    seen: set[str] = set()
+    with Pings(one) as pings:
+        one.wait(lambda: seen.update(sockets()) or len(seen) >= 3, 60)
+    assert pings.lost == 0
+    assert len(sockets()) <= 1
+    two.run(lambda: sh("nft", "delete table ip deaf"))
+    encrypted.await_up(SLEEVE)
 
 
 def test_all_traffic_uses_one_tcp_stream_while_udp_is_blocked(cut: UdpBlockedPair) -> None:
