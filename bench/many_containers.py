@@ -28,7 +28,6 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab, peer_name
 from bench.idle import processor_ns
 from bench.made_up_network import LINK, MadeUpNetwork, Neighbour
-from bench.start_up import memory_mb
 from core.defaults import DNS_SERVER
 from core.facts.types import put
 from core.protocol.messages import Deltas
@@ -153,7 +152,7 @@ class Measurement:
         agent, names = self._pid("adapters.agent"), self._pid("adapters.dns_server")
         peak_mb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{agent}/status").read_text())[0]) / 1024
         times = f"{spent[agent] / count:9.1f} ms{spent[names] / count:11.1f} ms"
-        print(f"{name:36}{times}{sum(map(memory_mb, after)):13.0f} MB{peak_mb:13.0f} MB", flush=True)
+        print(f"{name:36}{times}{sum(map(_proportional_mb, after)):13.0f} MB{peak_mb:13.0f} MB", flush=True)
 
     def _pid(self, module: str) -> int:
         return next(pid for pid in self._spent_ms() if module in Path(f"/proc/{pid}/cmdline").read_text())
@@ -184,6 +183,11 @@ class Measurement:
             if (await asyncio.to_thread(self._lab.run, "A.a1", *command)).stdout.startswith("10."):
                 return
             await asyncio.sleep(1)
+
+
+def _proportional_mb(pid: int) -> float:
+    """Return the proportional set size of a process. Only one host runs here, so no other shares its pages."""
+    return int(re.findall(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)[0]) / 1024
 
 
 def main(arguments: list[str]) -> int:

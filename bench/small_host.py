@@ -18,8 +18,8 @@ from pathlib import Path
 from bench.docker_dns import WEAVE, Host, docker_host
 from bench.networks import sh
 from bench.peers import UNDER
+from bench.resident_pages import distinct_mib
 from bench.size import sized
-from bench.start_up import memory_mb
 
 CONTAINERS = sized(20, smallest=1)
 PAUSE_S = 1.0
@@ -39,17 +39,18 @@ def small_host_figures() -> dict[str, float]:
         time.sleep(QUIET_S)
         processes = _weave_processes(measured)
         written = _written_by_containers(busy, tuple(processes))
-        memory = {f"{name} ({pid})": memory_mb(pid) for pid, name in processes.items()}
+        memory = {f"{name} ({pid})": distinct_mib((pid,)) for pid, name in processes.items()}
+        resident = distinct_mib(processes)
         maps = _maps_mib(tuple(processes))
     for parts in (memory, dict(sorted(maps.items(), key=lambda item: -item[1])[:MAPS_SHOWN])):
         print("  " + ", ".join(f"{name}: {size:.1f} MiB" for name, size in parts.items()), flush=True)
-    return {"host_pss_mib": sum(memory.values()), "host_maps_mib": sum(maps.values()), **written}
+    return {"host_resident_mib": resident, "host_maps_mib": sum(maps.values()), **written}
 
 
 def small_host_lines(figures: dict[str, float]) -> list[str]:
     """Format the results."""
     return [
-        f"host with Docker and encryption: {figures['host_pss_mib']:.0f} MiB (PSS) and "
+        f"host with Docker and encryption: {figures['host_resident_mib']:.0f} MiB of distinct resident pages and "
         f"{figures['host_maps_mib']:.0f} MiB of eBPF maps (target ≤ {MEMORY_TARGET_MIB} together)",
         f"start and exit of a container on another host: {figures['written_kb']:.0f} kB written "
         f"(target ≤ {WRITTEN_TARGET_KB}); {figures['dirtied_kb']:.0f} kB of the page cache dirtied",

@@ -4,24 +4,23 @@
 
 The host is a network namespace without peers. With `docker`, it also runs the Docker proxy and the Docker plugin; no
 Docker daemon is needed. Each command's CPU time is reported too, because it depends less on other load than the elapsed
-time does. Memory is the proportional set size (PSS).
+time does. Memory is the size of the processes' distinct resident pages.
 """
 
 from __future__ import annotations
 
 import os
-import re
 import resource
 import statistics
 import sys
 import tempfile
 import time
-from pathlib import Path
 
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from bench.idle import processor_ns
+from bench.resident_pages import distinct_mib
 from bench.size import sized
 
 ROUNDS = 7
@@ -69,13 +68,6 @@ def shown(name: str, taken: list[tuple[float, float]]) -> str:
     return f"{name}: {took:.0f} ms, {spent:.0f} ms of CPU time"
 
 
-def memory_mb(pid: int) -> float:
-    """Return the proportional set size of a process."""
-    match = re.search(r"^Pss:\s+(\d+) kB", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
-    assert match is not None, "only root can read the PSS"
-    return int(match[1]) / 1024
-
-
 def main(arguments: list[str]) -> int:
     """Run the benchmark and print the results."""
     rounds = int(arguments[0]) if arguments else ROUNDS
@@ -88,7 +80,7 @@ def main(arguments: list[str]) -> int:
             print(shown("weave attach", [attached_ms(lab, path) for _ in range(rounds)]), flush=True)
             time.sleep(QUIET_S)
             pids = lab_kernel.processes([lab.namespace("A")])
-            print(f"memory: {sum(map(memory_mb, pids)):.0f} MB in {len(pids)} processes")
+            print(f"memory: {distinct_mib(pids):.0f} MiB in {len(pids)} processes")
             before = sum(map(processor_ns, pids))
             time.sleep(IDLE_S)
             print(f"idle: {(sum(map(processor_ns, pids)) - before) / IDLE_S / 1e7:.3f} % of a CPU")
