@@ -23,6 +23,11 @@ HOME = (
     HostSpec("ann", (VPS,), behind_nat=True, lan="home"),
     HostSpec("bob", (VPS,), behind_nat=True, lan="home"),
 )
+TWO_HOMES = (
+    HostSpec("vps"),
+    HostSpec("ann", (VPS,), behind_nat=True, lan="home"),
+    HostSpec("bob", (VPS,), behind_nat=True, lan="office"),
+)
 
 
 def network_of(hosts: tuple[HostSpec, ...], *, password: bool = True, **fields: object) -> SimulatedNetwork:

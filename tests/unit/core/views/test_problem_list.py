@@ -14,7 +14,7 @@ from core.facts.types import LinkRecord, gone
 from core.health.diagnostic import ERROR, WARNING
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
-from core.types import HostPort, Instant, LinkId
+from core.types import HostPort, Instant, LinkId, PeerName
 from core.views.problem_list import alarms, all_problems, list_notices, list_problems
 from tests.unit.core.playbook import HIGH, Playbook, hello
 from tests.unit.core.views.history import past_of
@@ -163,3 +163,15 @@ def test_advice_for_a_silent_host_is_not_about_speed() -> None:
     silent = link("", "why", Problem.ESP_UNSUPPORTED, Problem.SLEEVE_BLOCKED, Problem.STREAM_FAILED)
     (problem,) = list_problems(status_with(silent))
     assert problem.advice == "allow TCP 6783, UDP 6783 and UDP 6784 between the hosts, in both directions"
+
+
+@pytest.mark.parametrize("named_as", ["", "10.0.0.5"], ids=["discovered", "configured"])
+@pytest.mark.parametrize(("hop", "advice"), [(BOB, "other hosts reach its agent"), (HIGH, "start the agent")])
+def test_agent_that_other_hosts_reach_need_not_be_started(hop: PeerName, advice: str, named_as: str) -> None:
+    """A route without a relay is a held link, whose agent may have stopped."""
+    refused = replace(failed("connection refused", Problem.CONNECTION_REFUSED), expected=HIGH, named_as=named_as)
+    status = status_with(refused)
+    peers = (*status.mesh.peers, replace(status.mesh.peers[0], peer=HIGH, is_reachable=True))
+    status = replace(status, mesh=replace(status.mesh, peers=peers, next_hops=((HIGH, hop),)))
+    (notice,) = list_notices(status)
+    assert notice.advice.startswith(advice)
