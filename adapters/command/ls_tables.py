@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from adapters.command.host_list import LOCKED, Item, admitted_by, named_networks
+from adapters.command.host_list import LOCKED, Item, admitted_by, kind_of, named_networks
 from core.defaults import DOCKER_NETWORK
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text
 
@@ -20,7 +20,7 @@ _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "CONTAINERS": lambda host: str(len(host["Containers"])),
     "VERSION": lambda host: host["Version"],
     "ADMITTED BY": admitted_by,
-    "KIND": lambda host: "ephemeral" if host.get("Ephemeral") else "",
+    "KIND": kind_of,
 }
 """An agent of an earlier version lacks the fields that are read with `get`."""
 _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import subprocess
 from dataclasses import replace
 
@@ -9,7 +10,10 @@ import pytest
 
 from core.effects import Dial
 from core.replica import Replica
+from core.views.past_status import Past
 from core.views.status import Status
+from core.views.why.evidence import LiveState
+from core.views.why.explain import explain
 from sim.actions import HostIndex, Kill, Start
 from sim.scenario import HostSpec
 from sim.world.names import address_of, peer_name
@@ -54,6 +58,16 @@ def dials(network: SimulatedNetwork, host: int, to: int) -> list[int]:
     """Return the times at which a host has dialled the private address of another."""
     dial = Dial(f"{address_of(to)}:6783")
     return [at_ms for at_ms, index, _, effects in network.history if index == host and dial in effects]
+
+
+def why(network: SimulatedNetwork, host: int, name: str) -> list[str]:
+    """Return the lines of the short `weave why`."""
+    replica, machine = replica_of(network, host), network.world.hosts[host]
+    streams = [replica.store.delta_for(origin, 0) for origin in replica.store.origins()]
+    past = Past(machine.config, streams, 0, random.Random(1))
+    snapshot = replica.snapshot(machine.clock.at(network.world.now_us))
+    steps = explain(name, past, (), "", agent=LiveState(dial_plan=snapshot.dial_plan, snapshot=snapshot)).steps
+    return [step.text for step in steps if step.is_main]
 
 
 def reconfigure(network: SimulatedNetwork, host: HostIndex, **options: object) -> None:

@@ -82,6 +82,7 @@ def _router(status: Status) -> dict[str, Any]:
                 "ShortID": peer.short_id or 0,
                 "Version": peer.seq,
                 "Ephemeral": peer.is_ephemeral,
+                "BackupRelay": peer.is_backup_relay,
                 "Connections": [
                     {
                         "Name": link.peer,

@@ -161,3 +161,8 @@ def test_network_range_has_a_default_and_may_overlap_the_allocation_range() -> N
 def test_network_range_must_be_one_ipv4_range_with_room_for_a_network(text: str) -> None:
     with pytest.raises(SettingsError, match="--network-range"):
         parse((*NAME, "--network-range", text), {})
+
+
+def test_backup_relay_is_off_unless_it_is_set() -> None:
+    assert not parse(NAME, {}).config.is_backup_relay
+    assert parse((*NAME, "--backup-relay"), {}).config.is_backup_relay
