@@ -16,7 +16,7 @@ from sim.shrink import RUNS_MAX, Shrunk, kind_of, shrink
 
 QUICK_SETTLE_US = 90_000_000
 """Enough for held links and most dials. A candidate that converges later only seems to fail, until it is confirmed."""
-LIVENESS = ("I8", "I49", "I50", "I52")
+LIVENESS = ("I8", "I49", "I50", "I52", "I53")
 """The invariants that a run violates by missing the deadline."""
 
 Judge = Callable[[Scenario, int | None], str]

@@ -14,6 +14,7 @@ from core.health.problems import Problem
 from core.mesh.status import PeerBehindNat, UnusedSubnet
 from core.types import HostPort
 from core.views.advice import ports_text
+from core.views.punch_advice import punch_advice
 from core.views.status import Status
 
 
@@ -24,8 +25,17 @@ def direct_link_notices(status: Status) -> Iterator[ReportedProblem]:
         yield ReportedProblem(INFO, "peers", text, advice, unused.peer, code=Problem.SHARED_SUBNET, subject=unused.name)
     for hidden in status.mesh.behind_nat:
         text = f"traffic to {hidden.name} is relayed, because it is behind a NAT at {hidden.nat.host}"
-        advice = _forwarding_advice(hidden, status)
+        advice = with_punch_advice(_forwarding_advice(hidden, status), status, hidden.peer)
         yield ReportedProblem(INFO, "peers", text, advice, hidden.peer, code=Problem.BEHIND_NAT, subject=hidden.name)
+
+
+def with_punch_advice(advice: str, status: Status, peer: str) -> str:
+    """Add the state of hole punching to the advice for a relayed peer, if that is an option for the two hosts."""
+    punching = next((item for item in status.mesh.hole_punching if item.peer == peer), None)
+    if punching is None:
+        return advice
+    name = next((host.nickname for host in status.mesh.peers if host.peer == peer), "") or peer
+    return f"{advice}; {punch_advice(punching, name, status.config)}"
 
 
 def _forwarding_advice(hidden: PeerBehindNat, status: Status) -> str:

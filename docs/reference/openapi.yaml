@@ -159,13 +159,14 @@ components:
         advice: *sentence
     Host:
       type: object
-      required: [Name, NickName, Version, Ephemeral, BackupRelay, State, Address, Transport, Encrypted, Via, RoundTripMS, Loss, Containers]
+      required: [Name, NickName, Version, Ephemeral, BackupRelay, HolePunching, State, Address, Transport, Encrypted, Via, RoundTripMS, Loss, Containers]
       properties:
         Name: {type: string, description: The peer name}
         NickName: {type: string}
         Version: {type: string}
         Ephemeral: {type: boolean}
         BackupRelay: {type: boolean}
+        HolePunching: {type: boolean}
         State: {enum: [this host, connected, not connected, revoked, not admitted]}
         Address: {type: string, description: Empty without a direct link}
         Transport: {enum: [fastdp, sleeve, stream, ""]}

@@ -40,6 +40,8 @@ def _best_transport(simulation: Simulation, one: Host, other: Host) -> str | Non
         return FASTDP
     if all(network.carries(*ends, SLEEVE) for ends in directions):
         return SLEEVE
+    if network.are_both_behind_nats(one.index, other.index):
+        return None
     return STREAM if all(network.carries(*ends, STREAM) for ends in directions) else None
 
 

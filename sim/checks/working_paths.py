@@ -12,6 +12,7 @@ from itertools import combinations
 from math import inf
 from typing import NamedTuple
 
+from core.kernel.objects import SLEEVE
 from core.mesh.connections.dial_attempts import RECONNECT_PEERS_MAX
 from core.ordered_set import OrderedSet
 from sim import actions
@@ -93,6 +94,12 @@ def has_broken_connection(simulation: Simulation, source: Host, target: Host) ->
     return not survivors or len(survivors) < len(connections)
 
 
+def blocks_punched_udp(simulation: Simulation, source: Host, target: Host) -> bool:
+    """A link between two hosts behind NATs is punched, so it has no stream to fall back to."""
+    network, ends = simulation.world.network, (source.index, target.index)
+    return network.are_both_behind_nats(*ends) and not network.carries(*ends, SLEEVE)
+
+
 LINK_EXEMPTIONS = (
     blocks_tcp,
     lacks_password,
@@ -100,6 +107,7 @@ LINK_EXEMPTIONS = (
     is_too_slow,
     has_dead_connection,
     has_broken_connection,
+    blocks_punched_udp,
 )
 """A link does not count while one of these holds in either direction."""
 

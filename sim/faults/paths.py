@@ -31,10 +31,30 @@ class SetBackupRelay(HostAction):
         return "set --backup-relay" if self.is_on else "set --unset backup-relay"
 
 
+@dataclass(frozen=True, slots=True)
+class SetHolePunching(HostAction):
+    """`weave set --hole-punching`, or `--unset hole-punching`, which restarts the agent."""
+
+    is_on: bool = True
+    tone = ActionCategory.USE
+    phrases = ("a host changes --hole-punching", "hosts change --hole-punching {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        return _restart_with(simulation, host, replace(host.config, punches_holes=self.is_on))
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return "set --hole-punching" if self.is_on else "set --unset hole-punching"
+
+
 def option_changes(context: GeneratorContext) -> Iterator[Action]:
-    """Turn `--backup-relay` on or off on a server."""
+    """Toggle `--hole-punching` on a host behind a NAT, or `--backup-relay` on a server."""
     host = context.host()
-    if host is not None and not context.simulation.scenario.hosts[host.index].behind_nat:
+    if host is None:
+        return
+    if context.simulation.scenario.hosts[host.index].behind_nat:
+        yield SetHolePunching(HostIndex(host.index), not host.config.punches_holes)
+    else:
         yield SetBackupRelay(HostIndex(host.index), not host.config.is_backup_relay)
 
 

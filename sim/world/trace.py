@@ -9,8 +9,8 @@ from collections import deque
 from collections.abc import Callable
 from hashlib import blake2b
 
-from core.effects import Answer, Dial, Effect, Hangup, Persist, Send, SetTimer
-from core.events import Event, KernelDumped, OpsDone, Received
+from core.effects import Answer, Dial, Effect, Hangup, Persist, Punch, Send, SetTimer
+from core.events import Event, KernelDumped, LinkUp, OpsDone, Received
 from core.protocol.messages import Buckets, Deltas, Message
 from crdt.fact import Delta
 
@@ -54,6 +54,9 @@ def event_text(event: Event) -> str:
     if isinstance(event, OpsDone):
         results = ", ".join(f"{op.verb.value} {' '.join(op.object.key)}: {result}" for op, result in event.results)
         return f"OpsDone {results}"
+    if isinstance(event, LinkUp) and event.punched_for is not None:
+        # The field is not in the `repr`, so that the hashes of stored scenarios stay the same.
+        return f"{event!r} punched for {event.punched_for}"
     return repr(event)
 
 
@@ -84,6 +87,6 @@ def _effect_text(effect: Effect) -> str:
         return f"Persist {effect.ticket} {' '.join(delta_text(delta) for delta in effect.deltas)}"
     if isinstance(effect, SetTimer):
         return f"SetTimer {effect.name} {effect.due_ms}"
-    if isinstance(effect, Answer | Dial | Hangup):
+    if isinstance(effect, Answer | Dial | Punch | Hangup):
         return repr(effect)
     return type(effect).__name__

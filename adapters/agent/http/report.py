@@ -83,6 +83,7 @@ def _router(status: Status) -> dict[str, Any]:
                 "Version": peer.seq,
                 "Ephemeral": peer.is_ephemeral,
                 "BackupRelay": peer.is_backup_relay,
+                "HolePunching": peer.punches_holes,
                 "Connections": [
                     {
                         "Name": link.peer,

@@ -21,13 +21,15 @@ def peers_json(status: Status) -> str:
             Link(Name=link.peer, NickName=link.nickname, Address=link.address, Established=link.established)
             for link in own.links
         ]
+    # `weave upgrade` of any version waits for these to return. A punched one is slow to, and a downgrade ends it.
+    ordinary = [conn for conn in mesh.connections if not conn.is_punched]
     excerpt: Peers = {
         "Version": config.version,
         "Router": {
             "Name": config.peer,
             "Encryption": config.has_password,
             "Targets": list(mesh.targets),
-            "Connections": [{"Address": conn.address, "State": conn.state} for conn in mesh.connections],
+            "Connections": [{"Address": conn.address, "State": conn.state} for conn in ordinary],
             "Peers": peers,
         },
         "Weavenet": {

@@ -17,6 +17,7 @@ from adapters.shared.command_line import Failure, warn
 from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import data_directory, last_settings, record_data_directory
 from adapters.shared.launch.advice import FIRST_LAUNCH, was_launched
+from adapters.shared.options.hole_punching import check_hole_punching
 from adapters.shared.options.kubernetes import NODE
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
@@ -52,6 +53,7 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
         raise Failure(
             "a locked network needs a password on every host; to turn encryption off, run 'weave unlock' first"
         )
+    check_hole_punching(settings.config, has_password=bool(password))
     saved, key = running_agent.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)
     if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,7 @@ from datapath.sleeve import handover
 from datapath.sleeve.neighbour import RECONNECT_MS
 from datapath.sleeve.tunnels import LINGER_MS
 from tests.kernel.sleeve.traffic import Pings
-from tests.kernel.sleeve.worker_world import SECRET, SleeveHost, pair, tunnel
+from tests.kernel.sleeve.worker_world import SECRET, UDP_PORT, SleeveHost, pair, tunnel
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -214,3 +215,28 @@ def test_sleeve_process_that_recovers_from_a_short_stall_is_kept(encrypted: tupl
 
 def test_handover_socket_is_accessible_only_to_root(encrypted: tuple[SleeveHost, SleeveHost]) -> None:
     assert (encrypted[0].directory / handover.NAME).stat().st_mode & 0o777 == 0o600
+
+
+def test_frames_move_between_punched_ports_and_the_usual_one_without_loss(
+    encrypted: tuple[SleeveHost, SleeveHost],
+) -> None:
+    def uses(host: SleeveHost, port: int) -> bool:
+        return f"198.18.0.{host.number}:{port} " in host.sh("ss", "-Hun", "state", "established").stdout
+
+    one, two = encrypted
+    with Pings(one) as pings:
+        for port in (61_001, 61_002, UDP_PORT):
+            for host, other in ((one, two), (two, one)):
+                desired = replace(
+                    tunnel(other.number, f"198.18.0.{other.number}", outbound=host is one, is_sealed=True),
+                    session=f"{port:016}",
+                    port=port,
+                    punched_from="" if port == UDP_PORT else f"198.18.0.{host.number}",
+                )
+                host.run(partial(host.sleeve.set_tunnel, desired, desired.session.encode() * 2))
+            for host in encrypted:
+                host.wait(partial(uses, host, port))
+                host.wait_for(1.5)
+        # The punched ports are closed once the last tunnel has taken over.
+        one.wait(lambda: not uses(one, 61_001) and not uses(one, 61_002), seconds=3 * LINGER_MS / 1000)
+    assert pings.lost == 0

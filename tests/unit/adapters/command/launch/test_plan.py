@@ -165,3 +165,10 @@ def test_the_command_line_variables_and_defaults_file_win_over_a_join_file(
     (tmp_path / "defaults").write_text("WEAVE_ARGS=--dns-domain b.local\nWEAVE_PORT=7001\n")
     kept = plans._not_set_otherwise(launch_arguments(options.split()), etc_default_weave.read(), {})
     assert [option.name for option in kept] == ["--mtu", "--ipalloc-range", "--share-labels"]
+
+
+def test_hole_punching_needs_a_password(launch: Launcher) -> None:
+    with pytest.raises(Failure, match="--hole-punching needs a password, because"):
+        launch("--hole-punching")
+    assert launch("--hole-punching", password="secret").settings.config.punches_holes
+    assert launch("--resume").settings.config.punches_holes

@@ -53,6 +53,16 @@ def test_invalid_value_is_not_saved(host: FakeHost) -> None:
     assert saved_config.load(host.data) == before
 
 
+def test_hole_punching_is_saved_only_with_a_password(host: FakeHost) -> None:
+    with_key = saved_config.load(host.data)
+    saved_config.update(host.data, lambda _: SavedConfig(with_key.launch._replace(has_key=False)))
+    with pytest.raises(Failure, match="--hole-punching needs a password"):
+        set_options(host.runtime, ["--hole-punching"], "")
+    saved_config.update(host.data, lambda _: with_key)
+    assert set_options(host.runtime, ["--hole-punching"], "") == 0
+    assert "--hole-punching" in saved_config.load(host.data).launch.words
+
+
 def test_missing_or_damaged_configuration_is_refused(host: FakeHost) -> None:
     file = host.data / saved_config.CONFIG
     file.write_text("{")

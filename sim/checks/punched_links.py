@@ -1,0 +1,64 @@
+"""Checks the simulator's invariant I53: hosts that hole punching can link are linked once faults end, and no others.
+
+Whether two hosts can be linked follows from their options, their NATs and their clocks. `final_state` calls this module
+after convergence, and allows for the longest backoff.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import combinations
+
+from core.kernel.objects import SLEEVE, Identity, NextHop
+from sim.checks.working_paths import are_connected
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+SKEW_MAX_US = 2_000_000
+"""The difference between two clocks that the manual allows."""
+
+
+def wrong_punched_links(simulation: Simulation, members: list[Host]) -> Iterator[str]:
+    """Yield the violations of I53."""
+    for one, other in combinations(members, 2):
+        if not simulation.world.network.are_both_behind_nats(one.index, other.index):
+            continue
+        if not (one.config.punches_holes and other.config.punches_holes):
+            if are_connected(one, other):
+                yield f"I53: {one.name} and {other.name} are connected through their NATs without the consent of both"
+        elif _can_be_linked(simulation, one, other, members) and not _are_linked(one, other):
+            yield f"I53: hole punching can link {one.name} and {other.name}, but their traffic is not direct"
+
+
+def _can_be_linked(simulation: Simulation, one: Host, other: Host, members: list[Host]) -> bool:
+    network, pair = simulation.world.network, (one, other)
+    if len(simulation.world.hosts) > one.config.full_mesh_max or _may_be_excluded(simulation, one, other):
+        return False
+    for host, far in (pair, pair[::-1]):
+        nat = network.nat(host.index)
+        is_seen = any(are_connected(host, witness) and network.nat(witness.index) is None for witness in members)
+        knows_own_address = network.lans.underlay(host.index) is not None
+        has_path = nat is not None and not nat.changes_ports and network.carries(host.index, far.index, SLEEVE)
+        if not (is_seen and knows_own_address and has_path and host.config.discovery and not host.config.trusted):
+            return False
+    has_one_password = one.keys == other.keys and None not in one.keys
+    return has_one_password and abs(one.clock.skew_us - other.clock.skew_us) <= SKEW_MAX_US
+
+
+def _may_be_excluded(simulation: Simulation, one: Host, other: Host) -> bool:
+    is_removed = any(host.config.peer in simulation.called_dead for host in (one, other))
+    pairs = ((one.index, other.index), (other.index, one.index))
+    is_forgotten = any(pair in simulation.ever_forgotten for pair in pairs)
+    return is_removed or is_forgotten or simulation.separations.may_be_apart(one, other)
+
+
+def _are_linked(one: Host, other: Host) -> bool:
+    return are_connected(one, other) and _sends_directly(one, other) and _sends_directly(other, one)
+
+
+def _sends_directly(host: Host, other: Host) -> bool:
+    if not host.config.datapath:
+        return True
+    short_ids = [item.short_id for item in other.kernel.observe() if isinstance(item, Identity)]
+    hops = (item for item in host.kernel.observe() if isinstance(item, NextHop))
+    return any(hop.destination == hop.via and hop.via in short_ids for hop in hops)
