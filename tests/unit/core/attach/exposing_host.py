@@ -19,11 +19,11 @@ class Host(Driven):
     def __init__(self, streams: tuple[Delta, ...] = (), kernel: FakeKernel | None = None, **changes: object) -> None:
         super().__init__(config(datapath=True, **changes), streams, kernel)
 
-    def expose(self, *addresses: str, name: str = "", masquerade: bool = True) -> str:
+    def expose(self, *addresses: str, name: str = "", masquerade: bool = True, is_closed: bool = False) -> str:
         names = (name,) if name else ()
         return self.send_request(
             lambda request: AttachRequested(
-                request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade
+                request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade, is_closed=is_closed
             )
         )
 

@@ -42,6 +42,28 @@ def test_rules_name_one_address_in_each_ipv4_subnet_inside_another(addresses: st
     assert host.nat_rules().nested == nested
 
 
+@pytest.mark.parametrize(
+    ("exposed", "closed", "enclosed"),
+    [
+        ("10.9.0.1/16 10.9.0.2/16", "10.9.2.1/24", {"10.9.2.0/24": "10.9.0.1"}),
+        ("10.0.0.1/8 10.9.0.1/16", "10.9.2.1/24 10.8.2.1/24", {"10.8.2.0/24": "10.0.0.1", "10.9.2.0/24": "10.9.0.1"}),
+        ("10.0.0.1/8", "10.9.0.1/16 10.9.2.1/24", {"10.9.0.0/16": "10.0.0.1", "10.9.2.0/24": "10.0.0.1"}),
+        ("fd00::1/48", "fd00:0:0:2::1/64 10.9.2.1/24", {"fd00:0:0:2::/64": "fd00::1"}),
+        ("10.9.0.1/24 10.8.0.1/16", "10.9.2.1/16", {}),
+    ],
+    ids=["first address", "narrowest subnet", "closed in between", "IPv6", "inside and beside"],
+)
+@pytest.mark.parametrize("is_exposed_first", [True, False])
+def test_rules_pair_a_closed_subnet_with_an_address_in_the_exposed_one_around_it(
+    exposed: str, closed: str, enclosed: dict[str, str], is_exposed_first: bool
+) -> None:
+    host = Host()
+    requests = [(exposed, False), (closed, True)]
+    for addresses, is_closed in requests if is_exposed_first else reversed(requests):
+        host.expose(*addresses.split(), is_closed=is_closed)
+    assert host.nat_rules().enclosed == tuple(enclosed.items())
+
+
 def test_expose_does_not_complete_before_the_kernel_operations() -> None:
     host = Host()
     effects = host.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
