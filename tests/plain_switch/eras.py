@@ -22,7 +22,10 @@ class Era:
 
 ERAS = (
     Era(Setup(), (RestartAgent("a"), Join())),
-    Era(Setup(has_second_addresses=True, serves_inner_subnet=True), (Join(WIREGUARD_MTU), RestartAgent("b"))),
+    Era(
+        Setup(has_second_addresses=True, serves_inner_subnet=True, closes_inner_subnet=True),
+        (Join(WIREGUARD_MTU), RestartAgent("b")),
+    ),
     Era(Setup(is_encrypted=True), (RestartAgent("c"),)),
     Era(Setup(has_tiny_maps=True, serves_inner_subnet=True), (SetMtu(1300), BlockVxlan("c"))),
     Era(Setup(has_tiny_maps=True, underlay_version=6), (UseSleeve("a"),)),

@@ -3,7 +3,8 @@
 Faults hide in combinations, so collisions must be common: a story has two to four ends, few ports, and only some kinds
 of step and service (swarm testing). Other faults need one rare pair of ends under one setting. Traffic costs far less
 than a setting does, so some stories have extra ends, and close with a survey: one request for each pair of ends.
-A story with policies ends with one that denies what is open.
+A story about an export begins with requests from the outside. A story with policies ends with one that denies what is
+open.
 """
 
 from __future__ import annotations
@@ -26,12 +27,14 @@ from tests.plain_switch.layout import (
     MAIN,
     OUTSIDE,
     PLACES,
+    RENUMBERED,
     Link,
+    Port,
     Via,
 )
 from tests.plain_switch.makers import MAKERS, Draft, NoSuchEnd, choose_policy, possible_places
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import Change, MarkRules, Policy, Step, Story
+from tests.plain_switch.steps import MarkRules, Policy, Step, Story
 
 STEPS_PER_STORY, ATTEMPTS_PER_STORY = 50, 1000
 SWARM_FACTORS = (0, 1, 1, 3)
@@ -40,8 +43,8 @@ THEMES = (steps.MoveGuest, steps.MoveGuest, steps.ChangeMac, steps.MoveAddress, 
 THEME_WEIGHT = 20
 """One kind of step gets this weight in each story, because some faults need it several times in a row."""
 POLICY_SHARE, FORWARDERS_SHARE, MARK_RULES_SHARE = 0.35, 0.35, 0.7
-EXPORT_SHARE = 0.15
-"""Of stories in which the outside uses an export. By chance, it would meet a given one in few stories."""
+EXPORT_STORY_INTERVAL = 6
+"""In one of this many stories, the outside uses an export. They take turns, because chance would leave some out."""
 DENIALS = (Policy(ingress=()), Policy(egress=()), Policy(ingress=(), egress=()))
 SURVEY_SHARE, SURVEY_SHARE_WITH_POLICY, SURVEY_ENDS = 0.25, 0.75, 8
 """Extra ends are no bystanders, so the other stories have none."""
@@ -51,7 +54,7 @@ SETUP_DIMENSIONS = {
     "tiny-maps": {"has_tiny_maps": False},
     "encryption": {"is_encrypted": False},
     "second-addresses": {"has_second_addresses": False},
-    "inner-subnet": {"serves_inner_subnet": False},
+    "inner-subnet": {"serves_inner_subnet": False, "closes_inner_subnet": False},
     "ipv6-underlay": {"underlay_version": 4},
 }
 DIMENSIONS = (
@@ -71,10 +74,20 @@ DIMENSIONS = (
 def generate(seed: int, muted: Collection[str] = ()) -> Story:
     dice = Dice(seed, muted)
     earlier, own = ([c for c in changes if dimension_of(type(c)) not in muted] for changes in eras.changes_of(seed))
-    draft = _begin(dice, eras.era_of(seed), has_joiner=any(isinstance(it, steps.Join) for it in (*earlier, *own)))
+    has_joiner = any(isinstance(change, steps.Join) for change in (*earlier, *own))
+    exported = _export_of(seed, muted)
+    draft = _begin(dice, eras.era_of(seed), exported, has_joiner=has_joiner)
     opening, weights = draft.situation.story, _choose_weights(draft)
-    _write(draft, earlier, weights, STEPS_PER_STORY // 2)
-    _write(draft, own, weights, STEPS_PER_STORY)
+    for change in earlier:
+        draft.situation.advance(change)
+    if exported:
+        _use_export(draft, exported)
+    _write(draft, weights, STEPS_PER_STORY // 2)
+    for change in own:
+        draft.situation.advance(change)
+    _write(draft, weights, STEPS_PER_STORY)
+    if exported == RENUMBERED and dimension_of(steps.Renumber) not in muted:
+        _replace_endpoint(draft.situation)
     _end(draft, has_churn=opening.setup.has_tiny_maps and dimension_of(steps.Churn) not in muted)
     if opening.cast != draft.cast:
         _survey(draft)
@@ -83,15 +96,24 @@ def generate(seed: int, muted: Collection[str] = ()) -> Story:
     return replace(opening, steps=tuple(draft.situation.past))
 
 
-def _begin(dice: Dice, era: eras.Era, *, has_joiner: bool) -> Draft:
-    """Choose a story's ends and settings."""
+def _export_of(seed: int, muted: Collection[str]) -> str:
+    """Return the target of the export that a seed's story is about; empty if it is about none."""
+    setup = _setup(eras.era_of(seed), muted)
+    targets = [name for name in EXPORTS if name != OUTSIDE and name not in muted and setup.has_end(name)]
+    turn, position = divmod(seed, EXPORT_STORY_INTERVAL)
+    if position != 0 or not targets or Via.EXPORT in muted or OUTSIDE in muted:
+        return ""
+    return targets[turn % len(targets)]
+
+
+def _begin(dice: Dice, era: eras.Era, exported: str, *, has_joiner: bool) -> Draft:
+    """Choose a story's ends and settings. `exported` is from `_export_of`."""
     has_policy = dice.has("policy", POLICY_SHARE)
     has_forwarders = has_policy and dice.has("forwarders", FORWARDERS_SHARE)
     setup = _setup(era, dice.muted)
     ends = _rank_ends(dice, setup, can_route=has_forwarders or not has_policy, has_joiner=has_joiner)
-    is_about_export = dice.has(Via.EXPORT, EXPORT_SHARE)
-    if is_about_export:
-        ends = _with_export_first(dice, ends)
+    if exported:
+        ends = (OUTSIDE, exported, *(name for name in ends if name not in (OUTSIDE, exported)))
     leads = ends[: dice.choice((2, 3, 3, 4))]
     has_survey = dice.has("survey", SURVEY_SHARE_WITH_POLICY if has_policy else SURVEY_SHARE)
     cast = (*leads, *dice.sample(ends[len(leads) :], len(ends) - len(leads)))[:SURVEY_ENDS] if has_survey else leads
@@ -112,15 +134,29 @@ def _begin(dice: Dice, era: eras.Era, *, has_joiner: bool) -> Draft:
     )
     ipv6_share = 0 if "ipv6" in dice.muted else dice.choice((0, 0, 0.5, 1))
     silent_share = dice.choice((0, 0.3, 0.8))
-    vias = [Via.DIRECT, Via.EXPORT, Via.EXPORT] if is_about_export else _choose_vias(dice)
+    vias = [Via.DIRECT, Via.EXPORT, Via.EXPORT] if exported else _choose_vias(dice)
     return Draft(dice, Situation(opening), leads, places, vias, ipv6_share, silent_share, has_policy, has_forwarders)
 
 
-def _write(draft: Draft, changes: Sequence[Change], weights: dict[type[Step], float], length: int) -> None:
-    """Add the changes, and then random steps until the story has this length."""
+def _use_export(draft: Draft, target: str) -> None:
+    """Use an export by TCP and by UDP, and then see whether it has also opened the route to its endpoint."""
     situation = draft.situation
-    for change in changes:
-        situation.advance(change)
+    if dimension_of(steps.Connect) not in draft.dice.muted:
+        connect = steps.Connect(OUTSIDE, target, via=Via.EXPORT, connection=len(situation.past))
+        _add_first_playable(situation, [connect])
+    _add_first_playable(situation, [steps.Datagram(OUTSIDE, target, via=Via.EXPORT)])
+    _add_first_playable(situation, [steps.Datagram(OUTSIDE, target, source_port=Port.HIGH)])
+
+
+def _replace_endpoint(situation: Situation) -> None:
+    """Let an endpoint leave, unless it already has, and continue the UDP flow with which the story began."""
+    _add_first_playable(situation, [steps.Renumber()])
+    _add_first_playable(situation, [steps.Datagram(OUTSIDE, RENUMBERED, via=Via.EXPORT)])
+
+
+def _write(draft: Draft, weights: dict[type[Step], float], length: int) -> None:
+    """Add random steps until the story has this length."""
+    situation = draft.situation
     for kind in draft.dice.choices(list(weights), list(weights.values()), k=ATTEMPTS_PER_STORY):
         if len(situation.past) >= length:
             return
@@ -191,12 +227,6 @@ def _rank_ends(dice: Dice, setup: steps.Setup, *, can_route: bool, has_joiner: b
         is_favoured = near in (name, end.host) or name in GUESTS or end.host == JOINER
         weights[name] = (2.5 if is_favoured else 1) * (1 if MAIN in end.subnets else 0.7)
     return tuple(sorted(weights, key=lambda name: dice.expovariate(weights[name])))
-
-
-def _with_export_first(dice: Dice, ends: Sequence[str]) -> tuple[str, ...]:
-    """Move the outside and the target of one export to the front."""
-    target = dice.choice([name for name in EXPORTS if name != OUTSIDE])
-    return tuple(sorted(ends, key=lambda name: name not in (OUTSIDE, target)))
 
 
 def _choose_mark_rules(dice: Dice, *, has_policy: bool) -> MarkRules | None:

@@ -9,6 +9,8 @@ import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from datapath.firewall import conntrack
+from datapath.firewall.conntrack import CTA_TUPLE_ORIG, CTA_TUPLE_REPLY
 from datapath.netlink import client
 from datapath.netlink.interfaces import IFA_LOCAL, IFADDRMSG
 from tests.plain_switch.namespace import Namespace
@@ -106,6 +108,19 @@ def flush_conntrack(namespace: Namespace) -> None:
     """Do what `conntrack -F` does."""
     with namespace.entered():
         client.do(NETLINK_NETFILTER, CONNTRACK_DELETE, 0, bytes(4))
+
+
+def delete_udp_flows(namespace: Namespace, *, port: int, server: str) -> None:
+    """Do what `conntrack -D -p udp --orig-port-dst PORT --reply-src SERVER` does for IPv4."""
+    deletions = []
+    with namespace.entered():
+        for entry in conntrack.entries(socket.AF_INET):
+            original, reply = (client.value_of(entry, kind) for kind in (CTA_TUPLE_ORIG, CTA_TUPLE_REPLY))
+            protocol, _, (_, original_port) = conntrack.parse_tuple(original)
+            _, (replier, _), _ = conntrack.parse_tuple(reply)
+            if (protocol, original_port, replier) == (socket.IPPROTO_UDP, port.to_bytes(2), socket.inet_aton(server)):
+                deletions.append(conntrack.NFGENMSG.pack(socket.AF_INET) + client.nested(CTA_TUPLE_ORIG, original))
+        client.delete_all(NETLINK_NETFILTER, CONNTRACK_DELETE, deletions)
 
 
 def set_offloads(namespace: Namespace, device: str, *, is_segmenting: bool) -> None:

@@ -92,7 +92,7 @@ ENDS = {
     "c2": End(Kind.ATTACHED, 32, gateway="c", host="c"),
     "c3": End(Kind.ATTACHED, 33, (SECOND,), gateway="c", host="c"),
     "c4": End(Kind.ATTACHED, 34, gateway="c", host="c", versions=(4,)),
-    "c5": End(Kind.ATTACHED, 36, (INNER,), host="c"),
+    "c5": End(Kind.ATTACHED, 36, (INNER,), gateway="c", host="c"),
     "d1": End(Kind.ATTACHED, 41, host="d"),
     "a": End(Kind.HOST, HOSTS["a"], (MAIN, INNER)),
     "c": End(Kind.HOST, HOSTS["c"], (MAIN, INNER), gateway="c"),

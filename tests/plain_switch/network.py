@@ -24,6 +24,7 @@ from tests.plain_switch.layout import (
     FOUNDERS,
     HOSTS,
     INTERFACE,
+    KEEP_CLIENTS,
     LAN_BRIDGE,
     MAIN,
     OUTSIDE,
@@ -168,6 +169,9 @@ class Network(ABC):
             others = [subnet.cidr(version) for subnet in SUBNETS if subnet not in end.subnets]
             routes += [f"{cidr} dev {device}" for cidr in others]
             if MAIN not in end.subnets:
+                if name in KEEP_CLIENTS:
+                    # Without a return path, its replies must take the wrong gateway.
+                    routes.append(f"{UNDERLAY.cidr(version)} via {address_of(end.gateway, version, seen_from=name)}")
                 continue
             source = f"src {self.address_of(name, version)}"
             if name != ROUTER:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from tests.plain_switch.layout import CONTAINERS, FORWARDERS, INNER_CONTAINERS, RENUMBERED, Port, Via
+from tests.plain_switch.layout import CONTAINERS, ENDS, FORWARDERS, INNER_CONTAINERS, OUTSIDE, RENUMBERED, Port, Via
 
 
 @dataclass(frozen=True, slots=True)
@@ -318,6 +318,12 @@ class Setup:
     underlay_version: int = 4
     serves_inner_subnet: bool = False
     """Whether the exposed hosts are also in the subnet `INNER`, and export a port of it."""
+    closes_inner_subnet: bool = False
+    """Whether the gateway of the outside is in that subnet only for its exports, instead of being exposed there."""
+
+    def is_closed_on(self, host: str) -> bool:
+        """Return whether a host has an address in `INNER` that only exports may use."""
+        return self.closes_inner_subnet and host == ENDS[OUTSIDE].gateway
 
     def has_end(self, name: str) -> bool:
         """Return whether an end can be more than a bystander."""

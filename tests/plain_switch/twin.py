@@ -5,11 +5,12 @@ It follows the manual, never the code. A twin that copies the implementation hid
 
 from __future__ import annotations
 
-from tests.plain_switch import twin_policy, twin_rules
+from tests.plain_switch import kernel, twin_policy, twin_rules
 from tests.plain_switch.layout import (
     BRIDGE,
     BYSTANDERS,
     ENDS,
+    EXPORTS,
     EXPOSED,
     HOSTS,
     INTERFACE,
@@ -24,6 +25,7 @@ from tests.plain_switch.layout import (
     VERSIONS,
     Port,
     address_of,
+    addresses_of,
     original_mac,
 )
 from tests.plain_switch.network import FORWARDING, SWITCH, Network, bridge_netfilter
@@ -66,6 +68,8 @@ class Twin(Network):
             # Linux sends ARP requests from the first address whose subnet has the target, so the narrowest goes first.
             self[host].ip(*(f"addr add {cidr} dev {BRIDGE}" for cidr in reversed(self.cidrs_of(host))))
             self[host].nft(twin_rules.gateway_tables(host))
+            if self.setup.is_closed_on(host):
+                self[host].nft(twin_rules.closed_subnet_table())
         for name in KEEP_CLIENTS:
             self[name].ip(f"rule add to {UNDERLAY.cidr(4)} sport {PORTS[Port.SERVER][0]} table {REPLY_TABLE}")
 
@@ -75,6 +79,7 @@ class Twin(Network):
             self[name].ip(f"route replace default via {address_of(ENDS[OUTSIDE].gateway, 4, name)} table {REPLY_TABLE}")
         if name == RENUMBERED:
             self._write_exports()
+            self._forget_former_endpoint()
 
     def attach(self, container: str, mac: str) -> None:
         self.add_port(ENDS[container].host, container, mac=mac)
@@ -116,6 +121,12 @@ class Twin(Network):
         )
         for host in EXPOSED:
             self[host].nft(rules)
+
+    def _forget_former_endpoint(self) -> None:
+        """An export moves its UDP flows away from an endpoint that has left. TCP connections stay with it."""
+        (former,) = set(addresses_of(RENUMBERED, 4)) - {self.address_of(RENUMBERED, 4)}
+        for host in EXPOSED:
+            kernel.delete_udp_flows(self[host], port=EXPORTS[RENUMBERED], server=former)
 
     def _start_host(self, host: str) -> None:
         self[host].sysctl(HOST_SYSCTLS)

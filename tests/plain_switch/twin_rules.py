@@ -97,6 +97,16 @@ def gateway_tables(host: str) -> str:
     return "".join(_gateway_table(host, version) for version in VERSIONS)
 
 
+def closed_subnet_table() -> str:
+    """Return the table of a host that has an address in `INNER` only for exports. It forwards nothing else there."""
+    from_outside = f'iifname "{UNDERLAY_INTERFACE}" ct direction original ct status & dnat == 0'
+    return f"""
+table inet closed {{ chain forward {{ type filter hook forward priority -20
+    {lines(f"{from_outside} {IP[version]} daddr {INNER.cidr(version)} drop" for version in VERSIONS)}
+}}; }}
+"""
+
+
 def exports(version: int, addresses: dict[str, str]) -> str:
     """Return input for `nft -f` that replaces the exports of a host, given the address of each target."""
     chain = f"{IP[version]} gateway exports"

@@ -107,6 +107,8 @@ class Weavenet(Network):
         self._machines[LAN_HOST].weave("attach-bridge", LAN_BRIDGE)
         _in_parallel(self._export, self.exports)
         self._wait_for_exports()
+        for host in filter(self.setup.is_closed_on, EXPOSED):
+            self._wait_for_addresses_of_exports(host)
 
     def configure(self, name: str) -> None:
         super().configure(name)
@@ -213,7 +215,8 @@ class Weavenet(Network):
 
     def _populate(self, host: str) -> None:
         if host in EXPOSED:
-            self._machines[host].weave("expose", *self.cidrs_of(host))
+            in_main = [MAIN.cidr(version, HOSTS[host]) for version in VERSIONS]
+            self._machines[host].weave("expose", *(in_main if self.setup.is_closed_on(host) else self.cidrs_of(host)))
         else:
             adjustments.track_tcp_liberally(self[host])
         self.attach_containers(host)
@@ -234,6 +237,11 @@ class Weavenet(Network):
     def _wait_for_exports(self) -> None:
         for host in EXPOSED:
             eventually(lambda host=host: self._serves_exports(host), f"the exports on {host}")
+
+    def _wait_for_addresses_of_exports(self, host: str) -> None:
+        """The host owns the range, and takes the lowest free address of a subnet, which is the one in `layout`."""
+        for cidr in self.cidrs_of(host):
+            eventually(lambda cidr=cidr: f" {cidr} " in self[host].ip(f"addr show {BRIDGE}"), f"{cidr} on {host}")
 
     def _serves_exports(self, host: str) -> bool:
         healthy = [line for line in self._machines[host].get("/status/services").splitlines() if ": healthy" in line]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.plain_switch.layout import ENDS, EXPOSED, FLOATING, OUTSIDE, PLACES, RENUMBERED, ROUTER, Via
+from tests.plain_switch.layout import ENDS, EXPOSED, FLOATING, OUTSIDE, PLACES, ROUTER, Via
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (
     AgeBridges,
@@ -12,7 +12,6 @@ from tests.plain_switch.steps import (
     MoveGuest,
     Ping,
     Push,
-    Renumber,
     Request,
     SetPolicy,
     Step,
@@ -92,14 +91,6 @@ def conntrack_holds_the_twins_policy_state(situation: Situation, step: Step) -> 
     return isinstance(step, FlushConntrack) and has_policy
 
 
-def twin_keeps_flows_to_a_former_endpoint(situation: Situation, step: Step) -> bool:
-    """The twin's export is a plain DNAT rule. No agent deletes its conntrack entries when their endpoint is gone."""
-    if not isinstance(step, Request) or (step.target, step.via) != (RENUMBERED, Via.EXPORT):
-        return False
-    calls = (at for at, request in situation.requests_of(step).items() if request.via == Via.EXPORT)
-    return any(Renumber() in situation.past[at:] for at in calls)
-
-
 AVOIDED = (
     twin_tracks_what_it_only_bridges,
     twin_tracks_a_flow_that_has_left_its_gateway,
@@ -108,5 +99,4 @@ AVOIDED = (
     conntrack_sees_a_detour_twice,
     nat_chooses_its_own_ports,
     conntrack_holds_the_twins_policy_state,
-    twin_keeps_flows_to_a_former_endpoint,
 )

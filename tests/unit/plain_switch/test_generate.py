@@ -10,10 +10,22 @@ import pytest
 from tests.plain_switch import accepted, story_file
 from tests.plain_switch.eras import ERAS, STORIES_PER_ERA, STORIES_PER_ROUND
 from tests.plain_switch.generate import generate
-from tests.plain_switch.layout import ENDS, PLACES, Via
+from tests.plain_switch.layout import ENDS, EXPORTS, OUTSIDE, PLACES, RENUMBERED, Port, Via
 from tests.plain_switch.makers import MAKERS
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import LINK_LOCAL, UNSPECIFIED, Frame, MarkRules, Request, SetPolicy, Story, Talk
+from tests.plain_switch.steps import (
+    LINK_LOCAL,
+    UNSPECIFIED,
+    Connect,
+    Datagram,
+    Frame,
+    MarkRules,
+    Renumber,
+    Request,
+    SetPolicy,
+    Story,
+    Talk,
+)
 
 pytestmark = pytest.mark.system
 SEEDS = range(1234, 1234 + STORIES_PER_ROUND)
@@ -48,6 +60,22 @@ def test_a_short_run_often_uses_a_connection_after_a_denial(stories: list[Story]
     pairs = (pair for story in stories[:STORIES_PER_ERA] for pair in pairwise(story.steps))
     policies = [first.policy for first, second in pairs if isinstance(first, SetPolicy) and isinstance(second, Talk)]
     assert sum(() in (policy.ingress, policy.egress) for policy in policies if policy) >= 10
+
+
+@pytest.mark.parametrize("era", range(len(ERAS)))
+def test_each_era_uses_each_export_from_the_outside_and_replaces_an_endpoint_under_udp(
+    stories: list[Story], era: int
+) -> None:
+    own = [story for story in stories if story.setup == ERAS[era].setup]
+    steps = {step for story in own for step in story.steps}
+    connects = {(step.source, step.target, step.via) for step in steps if isinstance(step, Connect)}
+    for target in filter(ERAS[era].setup.has_end, EXPORTS.keys() - {OUTSIDE}):
+        assert (OUTSIDE, target, Via.EXPORT) in connects
+        assert Datagram(OUTSIDE, target, via=Via.EXPORT) in steps
+        assert Datagram(OUTSIDE, target, source_port=Port.HIGH) in steps
+    flow = Datagram(OUTSIDE, RENUMBERED, via=Via.EXPORT)
+    splits = [(story.steps, story.steps.index(Renumber())) for story in own if Renumber() in story.steps]
+    assert any(flow in steps[:at] and flow in steps[at:] for steps, at in splits)
 
 
 def test_every_step_is_playable(stories: list[Story]) -> None:
