@@ -11,9 +11,9 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.policy_objects import ANY_PROTOCOL, NO_SET, BlockClass, ClassId, EgressRule
+from core.kernel.policy_objects import ANY_PROTOCOL, NO_SET, AddressClass, BlockClass, ClassId, EgressRule
 from tests.kernel.datapath_world import Namespace, ip
-from tests.kernel.policy_world import DENY_ALL, FAR, ONE, PORTS, SERVICES, THREE, UDP, PolicyWorld, rule
+from tests.kernel.policy_world import DENY_ALL, FAR, ONE, PORTS, SERVICES, THREE, TWO, UDP, PolicyWorld, rule
 from tests.kernel.services_world import GATEWAY
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -21,7 +21,8 @@ pytestmark = NEEDS_PRIVILEGES
 ARRIVAL_S = 0.3
 """Within one machine, a datagram is normally delivered before `sendto` returns."""
 VPN_CLIENT, FLOATING, FLOATING_SERVICE = "192.168.255.6", "10.32.0.77", "10.96.7.7"
-SOME_RULES, SOME_BLOCK = 9, ClassId(5)
+SOME_RULES, ALLOW_ALL, SOME_BLOCK = 9, 10, ClassId(5)
+TO_ANYWHERE = {ALLOW_ALL: (EgressRule(True, "0.0.0.0/0", ANY_PROTOCOL, 0, 65_535),)}
 FOREIGN_NAT = f"""table ip other {{
     chain destinations {{
         type nat hook prerouting priority -100
@@ -67,6 +68,16 @@ def arrives(sender: socket.socket, receiver: socket.socket, *, via: str = "", si
     return bool(select.select([receiver], [], [], ARRIVAL_S)[0]) and len(receiver.recv(size + 1)) == size
 
 
+def talk(one: socket.socket, other: socket.socket) -> bool:
+    """Return whether a datagram from `one` arrives, and then one from `other`."""
+    return arrives(one, other) and arrives(other, one)
+
+
+def enforce_with_open_egress(world: PolicyWorld, sets: dict[str, tuple[int, int]]) -> None:
+    """Enforce policy sets, of which `ALLOW_ALL` allows all traffic."""
+    world.enforce(sets, rule(ALLOW_ALL, 0), outside=TO_ANYWHERE)
+
+
 def let_forward(world: PolicyWorld, egress: int) -> None:
     world.apply(world.a, replace(world.port(THREE, NO_SET, egress), may_forward=True))
 
@@ -88,6 +99,46 @@ def test_server_streams_only_while_its_client_is_allowed(world: PolicyWorld, bin
     assert arrives(server, client, via=GATEWAY, size=5_000)
     world.enforce({THREE: (DENY_ALL, DENY_ALL)})
     assert not arrives(server, client, via=GATEWAY)
+
+
+@pytest.mark.parametrize("is_translated", [False, True], ids=["routed", "translated"])
+def test_server_that_keeps_streaming_does_not_readmit_a_denied_client(
+    world: PolicyWorld, bind: Bind, is_translated: bool
+) -> None:
+    ingress, gateway = (world.ingress_ip, GATEWAY) if is_translated else ("", "")
+    client, server = bind(world.out, world.client), bind(world.containers[THREE], THREE)
+    for ingress_set, is_allowed in ((ALLOW_ALL, True), (DENY_ALL, False), (ALLOW_ALL, True)):
+        enforce_with_open_egress(world, {THREE: (ingress_set, ALLOW_ALL)})
+        assert arrives(client, server, via=ingress) == is_allowed
+        assert arrives(server, client, via=gateway, size=5_000)
+        assert arrives(client, server, via=ingress) == is_allowed
+
+
+@pytest.mark.parametrize("egress", [NO_SET, ALLOW_ALL])
+@pytest.mark.parametrize("address", [THREE, TWO], ids=["on the gateway", "on another host"])
+def test_outgoing_stream_survives_although_the_first_policy_has_guessed_its_initiator_wrongly(
+    world: PolicyWorld, bind: Bind, address: str, egress: int
+) -> None:
+    world.remove_policies()
+    container, outside = bind(world.containers[address], address), bind(world.out, world.client)
+    assert talk(container, outside)
+    enforce_with_open_egress(world, {address: (ALLOW_ALL, egress)})
+    assert talk(outside, container)
+    enforce_with_open_egress(world, {address: (DENY_ALL, egress)})
+    assert talk(container, outside)
+
+
+def test_new_outgoing_stream_needs_no_ingress_rule(world: PolicyWorld, bind: Bind) -> None:
+    enforce_with_open_egress(world, {THREE: (DENY_ALL, ALLOW_ALL)})
+    assert talk(bind(world.containers[THREE], THREE), bind(world.out, world.client))
+
+
+def test_peers_keep_talking_when_the_policies_reverse_who_may_begin(world: PolicyWorld, bind: Bind) -> None:
+    first, second = bind(world.containers[ONE], ONE), bind(world.containers[THREE], THREE)
+    enforce_with_open_egress(world, {ONE: (DENY_ALL, ALLOW_ALL), THREE: (ALLOW_ALL, ALLOW_ALL)})
+    assert talk(first, second)
+    enforce_with_open_egress(world, {ONE: (ALLOW_ALL, ALLOW_ALL), THREE: (DENY_ALL, ALLOW_ALL)})
+    assert talk(second, first)
 
 
 def test_replies_to_a_masqueraded_local_client_survive_a_policy_change(world: PolicyWorld, bind: Bind) -> None:
@@ -181,3 +232,18 @@ def test_egress_policy_holds_for_an_address_behind_a_local_container(
     client, server = bind(world.containers[ONE], ONE), bind(world.containers[THREE], FLOATING)
     assert arrives(client, server, via=FLOATING_SERVICE) == is_allowed
     assert arrives(client, server) == is_allowed
+
+
+def test_forwarder_judges_a_translated_request_by_the_address_that_its_sender_has_used(
+    world: PolicyWorld, bind: Bind
+) -> None:
+    second = "10.32.0.11"
+    ip(world.containers[ONE], f"addr replace {second}/12 dev ethwe")
+    server = bind(world.containers[THREE], FLOATING)
+    for allowed, class_id in ((ONE, 1), (second, SOME_BLOCK)):
+        world.enforce({}, rule(SOME_RULES, class_id), AddressClass(second, SOME_BLOCK))
+        world.apply(world.a, replace(world.port(ONE), addresses=(ONE, second)))
+        world.apply(world.a, replace(world.port(THREE, SOME_RULES), may_forward=True))
+        for source in (ONE, second):
+            client = bind(world.containers[ONE], source)
+            assert arrives(client, server, via=FLOATING_SERVICE) == (source == allowed)
