@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from operator import attrgetter
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
 from tests.plain_switch.layout import (
@@ -18,7 +19,7 @@ from tests.plain_switch.layout import (
 )
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import ChangeMac, Datagram, Frame, Ping, Push, Reattach, Step, Talk, Traffic
+from tests.plain_switch.steps import ChangeMac, Connect, Datagram, Frame, Ping, Push, Reattach, Step, Talk, Traffic
 
 IPV6_AND_UDP_HEADERS = 48
 
@@ -86,6 +87,25 @@ def services_behind_a_local_forwarder_cannot_reply(situation: Situation, step: S
     return False
 
 
+def forwarded_clients_cannot_share_a_port(situation: Situation, step: Step) -> bool:
+    """Under a policy, a client behind a container gets no replies from a server's own address if its port was moved.
+
+    That happens if it has first used the same port for a service of that container's host.
+    """
+    if situation.policy is None:
+        return False
+    sockets_of = attrgetter("source", "target", "source_port", "port", "version")
+    for call in situation.calls_of(step):
+        forwarder = situation.forwarder_of(call.source)
+        is_local = bool(forwarder) and ENDS[forwarder].host == ENDS[call.source].gateway
+        if not (is_local and isinstance(call, Connect | Datagram) and call.via == Via.DIRECT):
+            continue
+        alike = (past for past in situation.past if type(past) is type(call) and sockets_of(past) == sockets_of(call))
+        if any(past.via != Via.DIRECT for past in alike):
+            return True
+    return False
+
+
 def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: Step) -> bool:
     """Under a policy, packets to an address behind a container pass the bridge, and those from it do not.
 
@@ -129,6 +149,7 @@ AVOIDED = (
     conntrack_remembers_denied_datagrams,
     forwarded_calls_count_as_the_forwarders,
     services_behind_a_local_forwarder_cannot_reply,
+    forwarded_clients_cannot_share_a_port,
     conntrack_sees_half_of_a_forwarded_connection,
     agents_announce_the_mac_that_docker_chose,
 )

@@ -62,6 +62,11 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
         ((MoveGuest("p", "c-port", is_announced=False), Datagram("a1", "p")), Datagram("b2", "p"), Datagram("p", "b2")),
         ((FORWARDING, MoveGuest("p", "a2")), Datagram("a1", "p", via=Via.SERVICE), Datagram("a1", "p")),
         ((FORWARDING, MoveGuest("p", "a2")), Datagram("p", "a1", via=Via.SERVICE), Datagram("p", "a1")),
+        (
+            (FORWARDING, MoveGuest("p", "a2"), Connect("p", "c1", via=Via.SERVICE)),
+            Connect("p", "c1"),
+            Connect("p", "c1", source_port=Port.HIGH),
+        ),
         ((Reattach("b1"),), ChangeMac("b1", 1), ChangeMac("a1", 1)),
         ((MoveAddress("a"), Datagram("x", FLOATING), MoveAddress("c1")), Datagram("x", FLOATING), Ping("x", FLOATING)),
         (
