@@ -86,8 +86,6 @@ def generate(seed: int, muted: Collection[str] = ()) -> Story:
     for change in own:
         draft.situation.advance(change)
     _write(draft, weights, STEPS_PER_STORY)
-    if exported == RENUMBERED and dimension_of(steps.Renumber) not in muted:
-        _replace_endpoint(draft.situation)
     _end(draft, has_churn=opening.setup.has_tiny_maps and dimension_of(steps.Churn) not in muted)
     if opening.cast != draft.cast:
         _survey(draft)
@@ -139,19 +137,19 @@ def _begin(dice: Dice, era: eras.Era, exported: str, *, has_joiner: bool) -> Dra
 
 
 def _use_export(draft: Draft, target: str) -> None:
-    """Use an export by TCP and by UDP, and then see whether it has also opened the route to its endpoint."""
-    situation = draft.situation
-    if dimension_of(steps.Connect) not in draft.dice.muted:
-        connect = steps.Connect(OUTSIDE, target, via=Via.EXPORT, connection=len(situation.past))
-        _add_first_playable(situation, [connect])
-    _add_first_playable(situation, [steps.Datagram(OUTSIDE, target, via=Via.EXPORT)])
-    _add_first_playable(situation, [steps.Datagram(OUTSIDE, target, source_port=Port.HIGH)])
+    """Use an export by TCP and by UDP, and see whether it has also opened the route to its endpoint.
 
-
-def _replace_endpoint(situation: Situation) -> None:
-    """Let an endpoint leave, unless it already has, and continue the UDP flow with which the story began."""
-    _add_first_playable(situation, [steps.Renumber()])
-    _add_first_playable(situation, [steps.Datagram(OUTSIDE, RENUMBERED, via=Via.EXPORT)])
+    An endpoint that can change its address then does so, and the UDP flow continues.
+    """
+    situation, muted = draft.situation, draft.dice.muted
+    flow = steps.Datagram(OUTSIDE, target, via=Via.EXPORT)
+    opening: list[Step] = [flow, steps.Datagram(OUTSIDE, target, source_port=Port.HIGH)]
+    if dimension_of(steps.Connect) not in muted:
+        opening.insert(0, steps.Connect(OUTSIDE, target, via=Via.EXPORT, connection=len(situation.past)))
+    if target == RENUMBERED and dimension_of(steps.Renumber) not in muted:
+        opening += [steps.Renumber(), flow]
+    for step in opening:
+        _add_first_playable(situation, [step])
 
 
 def _write(draft: Draft, weights: dict[type[Step], float], length: int) -> None:
