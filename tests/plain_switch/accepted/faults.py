@@ -36,6 +36,17 @@ def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bo
     return is_from_plain_port and step.target in _denied_clients(situation, step)
 
 
+def denied_calls_stay_masqueraded(situation: Situation, step: Step) -> bool:
+    """Conntrack also keeps the masquerading of a guest's denied call after that guest has moved into a container."""
+    for at, call in situation.requests_of(step).items():
+        if call.via == Via.DIRECT or call.source not in situation.places:
+            continue
+        old, new = situation.places_before(at)[call.source], situation.places[call.source]
+        if new.container and old != new and may_be_denied(situation.policy_before(at), call):
+            return True
+    return False
+
+
 def denied_datagrams_take_a_port_of_the_host(
     situation: Situation, step: Traffic, expected: Observation, seen: Observation
 ) -> Observation:
@@ -147,6 +158,7 @@ def _ends_above_routed_mtu(situation: Situation, step: Step) -> set[str]:
 AVOIDED = (
     announcements_omit_the_router_flag,
     conntrack_remembers_denied_datagrams,
+    denied_calls_stay_masqueraded,
     forwarded_calls_count_as_the_forwarders,
     services_behind_a_local_forwarder_cannot_reply,
     forwarded_clients_cannot_share_a_port,

@@ -67,6 +67,11 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
             Connect("p", "c1"),
             Connect("p", "c1", source_port=Port.HIGH),
         ),
+        (
+            (DENY_ALL, Connect("p", "a1", via=Via.SERVICE), SetPolicy(), MoveGuest("p", "a2")),
+            Connect("p", "a1", via=Via.SERVICE),
+            Connect("p", "a1", via=Via.SERVICE, source_port=Port.HIGH),
+        ),
         ((Reattach("b1"),), ChangeMac("b1", 1), ChangeMac("a1", 1)),
         ((MoveAddress("a"), Datagram("x", FLOATING), MoveAddress("c1")), Datagram("x", FLOATING), Ping("x", FLOATING)),
         (
