@@ -17,6 +17,7 @@ from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, LocalContainerRecord
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
+from core.networks.advice import replace_bridge
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.container_findings import differing_copies, hosts_text, listed
@@ -138,8 +139,7 @@ def _projects_on_named_networks(facts: FactIndex, replicas: Iterable[ServiceRepl
 
 
 def _bridge_advice(bridge: str, members: Members) -> str:
-    create = f"docker network create -d weavenet --ipam-driver null {shlex.quote(bridge)}"
-    advice = f"stop its containers, remove it, run '{create}', and recreate them"
+    advice = replace_bridge(bridge)
     if any(record.project for _, record in members):
         advice = f"run 'weave compose-up' in the project's directory on each host; if the network is external, {advice}"
     return f"{advice}. If the networks are unrelated, give each its own name"
