@@ -9,8 +9,10 @@ from typing import Any
 from adapters.agent.http.sanitize import lines_of
 from adapters.shared.container_ids import with_short_ids
 from core.facts.definitions import title_of
+from core.policy.selection import selection_notes
 from core.policy.status import OnePolicy, PolicyStatus
 from core.types import utc_text
+from core.views.snapshot import Snapshot
 from core.views.status import Status
 
 HEAD = ("POLICY", "KIND", "LOCAL MATCHES", "ENFORCED ON", "SINCE (UTC)", "BY")
@@ -47,6 +49,14 @@ def policies_text(status: Status) -> str:
     return lines_of([*lines, *conflicts]) if policy_status.policies or policy_status.problem or conflicts else ""
 
 
+def notes_text(snapshot: Snapshot) -> str:
+    """Return the notes below the table: the hosts that it does not count, and what the policies do not select."""
+    notes = list(selection_notes(snapshot.context, snapshot.policy.tables))
+    if missing := (snapshot.status.policy or NO_POLICY).missing:
+        notes.insert(0, f"these hosts do not count as enforcing the policies: {missing}")
+    return lines_of(f"note: {note}" for note in notes)
+
+
 def policies_json(status: Status) -> str:
     """Return the policies as JSON, in the report's format."""
     return json.dumps(list(policy_entries(status)), indent=4) + "\n"
@@ -62,6 +72,7 @@ def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
             "Containers": policy.containers,
             "Hosts": policy_status.hosts,
             "Enforcing": policy_status.enforcing,
+            "MissingHosts": policy_status.missing,
             "Problem": policy.problem,
             "AllInterfaces": policy.covers_all,
             "Uncovered": list(policy.uncovered),

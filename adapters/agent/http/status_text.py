@@ -199,6 +199,8 @@ def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
     yield "Service", "policy"
     yield "Policies", str(len(policy.policies))
     yield "InForce", f"{policy.enforcing} of {policy.hosts} hosts"
+    if policy.missing:
+        yield "Missing", policy.missing
     yield from (("Trouble", f"{item.name}: {item.problem}") for item in policy.policies if item.problem)
     if policy.problem:
         yield "Trouble", f"this host is stricter than the policies: {policy.problem}"

@@ -19,9 +19,11 @@ TRANSCRIPT = Path(__file__).with_name("piped_output_0_7_0.txt").read_text("utf-8
 CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
 """Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
 ADDED = re.compile(
-    r"^ +Service: warnings\n( +Warning: .*\n)+\n|^ +(this host does not dial it,|no healthy endpoint for) .*\n", re.M
+    r"^ +Service: warnings\n( +Warning: .*\n)+\n"
+    r"|^ +(this host does not dial it,|no healthy endpoint for|Missing:) .*\n",
+    re.M,
 )
-"""A block of `weave status`, and steps of `weave why`, that this network did not have then."""
+"""A block and a line of `weave status`, and steps of `weave why`, that this network did not have then."""
 DIGEST = re.compile(r'("Digest": ?")[0-9a-f]{32}')
 """The hash of all stored facts, which changes whenever a record gains a field."""
 RECORDED = {

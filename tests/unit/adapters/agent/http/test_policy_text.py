@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from adapters.agent.http.policy_text import policies_text
+from adapters.agent.http.policy_text import notes_text, policies_text
 from core.policy.status import OnePolicy, PolicyStatus
 from tests.unit.adapters.agent.http.sample_hosts import snapshot
+from tests.unit.core.views.policy_report.shop import Shop, protecting
 
 POLICY = OnePolicy("shop/deny", "NetworkPolicy", 1, "", "anna", 1_700_000_000_000, '{"spec": {}}')
 
@@ -40,3 +41,12 @@ def test_at_most_five_unlabelled_containers_are_named(containers: str, end: str)
 
 def test_author_on_another_host_cannot_inject_a_line() -> None:
     assert lines(replace(POLICY, author="a\nb"))[-1].endswith("  a?b")
+
+
+def test_a_note_names_the_hosts_that_the_table_does_not_count() -> None:
+    shop = Shop()
+    shop.apply(protecting("db"))
+    shop.wait(5)
+    assert notes_text(shop.snapshot()) == ""
+    shop.disconnect()
+    assert notes_text(shop.snapshot()).endswith("do not count as enforcing the policies: home (unreachable)\n")
