@@ -1,15 +1,16 @@
 """Measures the CPU time of the report of `weave policy apply`, and of the notes of `weave policy ls`.
 
-    python -m bench.policy_report
+    python -m bench.policy_report [CONTAINERS]
 
-The network has 30,000 Compose containers and 1,000 policies in 100 namespaces. Each container publishes a port, and
-depends on another service.
+The network has 30,000 Compose containers unless the argument says otherwise, a host for every 100 of them, and a policy
+for every 30, in 100 namespaces. Each container publishes a port, and depends on another service.
 """
 
 from __future__ import annotations
 
 import json
 import random
+import sys
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -33,18 +34,19 @@ from core.views.policy_report.report import policy_report
 from core.views.snapshot import Snapshot
 from crdt.fact import Origin
 
-HOSTS, CONTAINERS, POLICIES = sized((300, 30_000, 1_000), smallest=(3, 30, 3))
+CONTAINERS = sized(30_000, smallest=30)
 NAMESPACES, ROUNDS = 100, 3
 AGENT, NOW = PeerName("02:00:00:00:00:01"), Instant(0, 0)
 
 
 def main() -> None:
     """Print the slowest round of each view."""
-    snapshot = _snapshot()
+    containers = int(sys.argv[1]) if sys.argv[1:] else CONTAINERS
+    snapshot, target_s = _snapshot(containers), 1.5 if containers <= 3_000 else 3
     tables = snapshot.policy.tables
     print(f"{len(tables.classes.workloads)} containers, {len(tables.policies)} policies")
     for title, document in _files():
-        print(f"{title}: {_cpu_s(partial(policy_report, snapshot, (document,))):.2f} s (target ≤ 3)")
+        print(f"{title}: {_cpu_s(partial(policy_report, snapshot, (document,))):.2f} s (target ≤ {target_s})")
     print(f"the notes of 'weave policy ls': {_cpu_s(lambda: list(selection_notes(snapshot.context, tables))):.2f} s")
 
 
@@ -71,8 +73,9 @@ def _document(name: str, app: int, spec: object, kind: str = NETWORK_POLICY) -> 
     return json.dumps({"apiVersion": API_VERSIONS[kind], "kind": kind, "metadata": metadata, "spec": spec})
 
 
-def _snapshot() -> Snapshot:
-    network = MadeUpNetwork(AGENT, HOSTS, CONTAINERS, docker_hosts=HOSTS)
+def _snapshot(containers: int) -> Snapshot:
+    hosts, policies = max(3, containers // 100), max(3, containers // 30)
+    network = MadeUpNetwork(AGENT, hosts, containers, docker_hosts=hosts)
     plain = _replica(network)
     for host, peer in enumerate(network.peers):
         network.write(
@@ -81,11 +84,11 @@ def _snapshot() -> Snapshot:
             put(keys.inventory_key(), InventoryRecord(VERSION)),
             *(put(key, _with_paths(record)) for key, record in plain.facts.of(peer, ContainerRecord)),
         )
-    for app in range(POLICIES):
+    for app in range(policies):
         client = {**_app(app + NAMESPACES), "namespaceSelector": {}}
         spec = {**_app(app), "ingress": [{"from": [client], "ports": [{"port": 80}]}]}
         for key, document in validated((_document(f"p{app}", app, spec),)).items():
-            network.write(app % HOSTS, put(key, PolicyRecord(1, document, "bench", 0)))
+            network.write(app % hosts, put(key, PolicyRecord(1, document, "bench", 0)))
     return _replica(network).snapshot(NOW)
 
 

@@ -1,8 +1,8 @@
 """Reads this host's listening sockets, interface addresses and routes with only the standard library.
 
-The functions for addresses and routes (`ipv4_of` and `overlap`) exist only for the CLI. The CLI has to start in
-milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. The agent reads addresses and routes
-over netlink instead (`datapath.netlink.interfaces`).
+The functions for addresses and routes (`ipv4_of` and `overlap`) exist mainly for the CLI. It has to start in
+milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. The agent follows addresses and
+routes over netlink (`datapath.netlink.interfaces`).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from adapters.shared import sock_diag
 from adapters.shared.sock_diag import ListeningSocket
 from core.defaults import BRIDGE
 
-SIOCGIFADDR, SIOCGIFMTU = 0x8915, 0x8921
+SIOCGIFADDR, SIOCGIFNETMASK, SIOCGIFMTU = 0x8915, 0x891B, 0x8921
 NAME_SIZE_MAX = 15
 """Bytes of an interface name: IFNAMSIZ without the terminating zero."""
 ROUTES = Path("/proc/net/route")
@@ -52,6 +52,11 @@ def ipv4_of(name: str) -> str:
     """Return the IPv4 address of an interface; empty if it has none or does not exist."""
     value = _query_interface(name, SIOCGIFADDR)
     return socket.inet_ntoa(value[4:8]) if value else ""
+
+
+def prefix_of(name: str) -> int:
+    """Return the prefix length of an interface's IPv4 address; 0 if it has none or does not exist."""
+    return int.from_bytes(_query_interface(name, SIOCGIFNETMASK)[4:8]).bit_count()
 
 
 def mtu_of(name: str) -> int:

@@ -8,8 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 
-from core.facts.types import ServiceRecord
+from core.facts.keys import read_attachment_key
+from core.facts.types import AttachmentRecord, ServiceRecord
 from core.ipam.peer_names import PeerLabels
+from core.kernel.plan import EXPOSED
 from core.mesh.connections.peer_locations import GLOBAL_IPV6
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.services.registry import IMPORT, ServiceRegistry, targets_of
@@ -18,6 +20,14 @@ from core.types import Address, PeerName, address_of, is_v4
 
 DOCKER_BRIDGE_ADDRESS = address_of("172.17.0.1")
 """By default, every Docker host has this address, so none publishes it."""
+
+
+def import_advice(name: str, network: str) -> str:
+    """Return how to move an import to the network of its clients."""
+    return (
+        f"run 'weave service rm {name}', and import it again with '--network {network}'; "
+        "all containers of that network then reach it, and no others"
+    )
 
 
 class Caveats:
@@ -30,7 +40,25 @@ class Caveats:
 
     def of(self, service: ServiceRecord) -> tuple[str, ...]:
         """Return the caveats of a service, each with what to do."""
-        return tuple(self._own_ports(service) if service.kind == IMPORT else self._ipv6_clients(service))
+        if service.kind == IMPORT:
+            return (*self._without_clients(service), *self._own_ports(service))
+        return tuple(self._ipv6_clients(service))
+
+    def _without_clients(self, service: ServiceRecord) -> Iterator[str]:
+        if not service.network and (networks := self._only_named_networks):
+            advice = import_advice(service.name, networks[0] if len(networks) == 1 else "NETWORK")
+            yield f"no container reaches {service.name}, because none is on the network weave; {advice}"
+
+    @cached_property
+    def _only_named_networks(self) -> list[str]:
+        """The networks of all containers; empty if any is on `weave`. O(containers) otherwise."""
+        networks: dict[str, None] = {}
+        for _, key, attachment in self._context.facts.all(AttachmentRecord):
+            if attachment.network:
+                networks[attachment.network] = None
+            elif read_attachment_key(key)[0] != EXPOSED[0]:
+                return []
+        return list(networks)
 
     def _own_ports(self, service: ServiceRecord) -> Iterator[str]:
         """Yield the targets that are ports of an importing host itself.

@@ -56,6 +56,10 @@ def test_source_tree_follows_the_import_and_determinism_rules() -> None:
         ("core/x.py", "def f():\n    import distributed"),
         ("bench/x.py", "from tests import helpers"),
         ("adapters/x.py", "import requests"),
+        ("core/views/policy_report/x.py", "from core.policy.explain import Port, policy_verdict"),
+        ("core/views/policy_report/x.py", "from core.policy import explain"),
+        ("core/views/why/dependencies.py", "from core.policy.explain import own_verdict"),
+        ("core/views/why/connection.py", "import core.views.why.host_ports"),
     ],
 )
 def test_import_that_violates_the_layering_is_reported(path: str, source: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from itertools import product
 
 from core.containers.description import READY, Description
 from core.views.policy_report.report import policy_report
@@ -40,10 +41,18 @@ def working_connections(network: SimulatedNetwork) -> set[str]:
 
 
 def on_exposed_port(lines: list[str]) -> set[str]:
-    return {line.partition(",")[0] for line in lines if "depends" in line and "unexposed" not in line}
+    """Return each pair of services that the lines name, such as `one to two`."""
+    pairs = set()
+    for line in (it for it in lines if it.startswith("among ") or " to " in it):
+        names = line.partition(";")[0].removesuffix(", on 80/tcp").replace("shop/", "")
+        clients, _, servers = names.removeprefix("among ").partition(" to ")
+        for client, server in product(clients.split(", "), (servers or clients).split(", ")):
+            if client != server and client in SERVICES and server in SERVICES:
+                pairs.add(f"{client} to {server}")
+    return pairs
 
 
-def test_every_host_reports_exactly_the_dependencies_whose_packets_change() -> None:
+def test_every_host_reports_exactly_the_connections_whose_packets_change() -> None:
     network, entropy = project(), random.Random(1)
     cut_count = opened_count = 0
     for number, spec in FILES:
@@ -56,7 +65,9 @@ def test_every_host_reports_exactly_the_dependencies_whose_packets_change() -> N
         network.wait(3_000)
         after = working_connections(network)
         cut, opened = map(on_exposed_port, changes(report))
-        assert (cut, opened) == (before - after, after - before), document
+        # A line describes the state after the file, so it may also name a port that was closed, or open, already.
+        assert (cut & before, opened - before) == (before - after, after - before), document
+        assert (cut & after, opened - after) == (set(), set()), document
         cut_count += len(cut)
         opened_count += len(opened)
     assert cut_count

@@ -15,6 +15,7 @@ LINES = [
 @pytest.fixture(autouse=True)
 def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(policy, "request_or_fail", lambda *_: "".join(LINES))
+    monkeypatch.setattr(policy, "send_request_raw", lambda _, path: "web-3\nweb-7\n" if path.endswith("=web") else "")
 
 
 def test_only_the_latest_drops_are_printed_unless_all_are_requested() -> None:
@@ -32,3 +33,7 @@ def test_a_name_selects_whole_words(name: str) -> None:
 @pytest.mark.parametrize("name", ["shop", "closed"])
 def test_a_namespace_or_a_policy_selects_its_drops(name: str) -> None:
     assert policy.policy(["drops", name, "--all"]) == "".join(LINES)
+
+
+def test_a_service_selects_the_drops_of_its_replicas() -> None:
+    assert policy.policy(["drops", "web"]) == LINES[3] + LINES[7]

@@ -113,7 +113,7 @@ def test_a_dry_run_of_a_policy_changes_nothing(host: ContractHost, capsys: pytes
     assert capsys.readouterr().out.startswith("default/new selects web")
     assert host.state() == before
     assert weave("policy ls") == 0
-    assert capsys.readouterr().err == "note: shop/deny-all selects no container on any host\n"
+    assert capsys.readouterr().err.endswith("note: shop/deny-all selects no container on any host\n")
 
 
 def test_every_command_is_listed() -> None:

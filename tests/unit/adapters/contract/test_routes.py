@@ -40,6 +40,7 @@ WITH_BODY = {
     "POST /services/{name}/targets": ["/services/shop/targets", "/services/shop/targets target=db:80&target="],
     "POST /policies": ["/policies document={", "/policies document=[]"],
     "POST /policies/preview": ["/policies/preview document={", "/policies/preview document=[]"],
+    "POST /policies/preview-removal": ["/policies/preview-removal?name=shop/deny-all name="],
     "POST /policies/remove": ["/policies/remove?name=shop/deny-all name=", "/policies/remove name=shop/"],
     "PUT /invitations/{id}": ["/invitations/x lifetime-ms=1", f"/invitations/{'a' * 32} lifetime-ms="],
     "POST /revocations": ["/revocations host="],

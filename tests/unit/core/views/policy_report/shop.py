@@ -25,9 +25,13 @@ class Shop(ComposeHosts):
         self.db = self.service(self.home, "db", exposed=("5432/tcp",), published=("0.0.0.0 5432 5432/tcp",))
         self.web = self.service(self.vps, "web", depends_on=("db",))
 
-    def service(self, host: ConnectedHost, name: str, *networks: str, **fields: Any) -> ComposeContainer:
+    def service(
+        self, host: ConnectedHost, name: str, *networks: str, number: int = 1, **fields: Any
+    ) -> ComposeContainer:
         labels = (f"{COMPOSE_SERVICE}={name}",)
-        container = self.run(host, f"shop-{name}-1", *networks, policy_labels=labels, exit_code=0, has_own_network=True)
+        container = self.run(
+            host, f"shop-{name}-{number}", *networks, policy_labels=labels, exit_code=0, has_own_network=True
+        )
         endpoints = (replace(item, is_bridge=not item.is_ours) for item in container.description.endpoints)
         container.change(endpoints=(*endpoints, GATEWAY), **fields)
         return container

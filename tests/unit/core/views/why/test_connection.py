@@ -9,9 +9,12 @@ import pytest
 
 from core.containers.description import PAUSED, READY, UNHEALTHY
 from core.events import NameAdd, PolicyExplain, PolicySet, ServiceSet
+from core.types import Instant, cidr_of
+from core.views.why import connection
 from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.policy.policy_host import policy
+from tests.unit.core.views.policy_report.shop import GATEWAY
 
 FINE = "the network is fine; if connections fail, check that db listens on 0.0.0.0:6379"
 STOPPED = "shop-db-1 is stopped\n  on home, see 'docker logs shop-db-1', and run 'docker start shop-db-1'"
@@ -253,3 +256,77 @@ def test_container_on_two_networks_is_explained_once() -> None:
     text = shop.vps.why("shop-web-1")
     assert [text.count(part) for part in ("container shop-web-1 is on", "is restarting", "runs in it")] == [1, 1, 1]
     assert all(f"/24 to {network}" in text for network in ("shop_front", "shop_back"))
+
+
+def test_every_replica_of_the_source_is_judged(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = Shop()
+    shop.web(policy_labels=("a=b",)), shop.db(), shop.run(shop.home, "shop-web-2")
+    assert "differ" not in shop.why("web")
+    rule = {"from": [{"podSelector": {"matchLabels": {"a": "b"}}}]}
+    shop.vps.command(PolicySet((policy("p", {"podSelector": {}, "ingress": [rule]}, "shop"),), "anna"))
+    text = shop.why("web")
+    assert text.startswith("denied: shop/shop-web-2")
+    assert "the replicas differ: allowed from shop-web-1 on vps" in text
+    assert "the replicas differ: denied from shop-web-2 on home" in text
+    assert "is fine" not in text
+    assert shop.why("shop-web-1").startswith("allowed")
+    monkeypatch.setattr(connection, "REPLICAS_MAX", 1)
+    assert "not checked: from shop-web-2 on home" in shop.why("web")
+
+
+def test_replicas_of_the_target_that_differ_are_named() -> None:
+    shop = Shop()
+    shop.web(), shop.db(), shop.db(name="shop-db-2", policy_labels=("a=b",)), shop.deny(a="b")
+    assert "the replicas differ: allowed to shop-db-1 on home" in shop.why()
+
+
+def test_published_number_is_not_taken_for_the_containers_port() -> None:
+    shop = Shop()
+    shop.web()
+    db = shop.db()
+    db.change(endpoints=(*db.description.endpoints, GATEWAY), published=("0.0.0.0 6379 7000/tcp",))
+    text = shop.why()
+    assert "6379 is the published number of port 7000 of shop-db-1" in text
+    assert "is fine" not in text
+    db.change(exposed=("6379/tcp",))
+    assert FINE in shop.why()
+
+
+def test_nested_subnet_is_isolated() -> None:
+    host = DockerHost()
+    host.attach("outer", "outer", addresses=("10.32.0.2/12",))
+    host.attach("inner", "inner", addresses=("10.40.1.7/24",))
+    assert "subnets are isolated" in host.command(PolicyExplain("outer", "10.40.1.7", "80"))
+
+
+@pytest.mark.parametrize(
+    ("target", "verdict"), [("172.19.0.3", "unreachable"), ("172.19.0.1", "allowed"), ("172.20.0.3", "allowed")]
+)
+def test_neighbours_on_the_gateway_bridge_are_unreachable(target: str, verdict: str) -> None:
+    shop = Shop()
+    web = shop.web()
+    web.change(endpoints=(*web.description.endpoints, GATEWAY))
+    snapshot = shop.vps.replica.snapshot(Instant(shop.vps.book.now_ms, 0))
+    answer = connection.explain_connection(snapshot, "web", target, "80", gateway_bridge=cidr_of("172.19.0.1/16"))
+    assert answer.text.startswith(verdict)
+
+
+@pytest.mark.parametrize("networks", [("blog_default", "bridge:proxy"), ("bridge:proxy",)])
+@pytest.mark.parametrize("target", ["db", "blog-db-1"])
+def test_advice_for_an_external_bridge_names_the_driver(target: str, networks: tuple[str, ...]) -> None:
+    shop = Shop()
+    shop.web("shop_default", "bridge:proxy"), shop.db(*networks, name="blog-db-1")
+    text = shop.why(target=target)
+    assert "If proxy is external: on each host, remove its containers" in text
+    assert "'docker network create --driver weavenet --ipam-driver null proxy'" in text
+
+
+def test_import_on_another_network_names_the_option() -> None:
+    shop = Shop()
+    shop.web()
+    warning = shop.vps.command(ServiceSet("nas", "import", "", (), ("192.0.2.7:6379",), ""))
+    advice = "run 'weave service rm nas', and import it again with '--network shop_default'; all containers of that"
+    assert advice in warning
+    assert advice in shop.why(target="nas")
+    shop.run(shop.vps, "plain", "weave")
+    assert "--network" not in shop.vps.command(ServiceSet("api", "import", "", (), ("192.0.2.7:80",), ""))

@@ -12,6 +12,7 @@ from core.events import AttachRequested, PolicyExplain, PolicySet
 from core.facts.keys import underlay_key
 from core.facts.types import UnderlayRecord
 from core.kernel.plan import EXPOSED
+from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, Instant, address_of
 from core.views.why.connection import explain_connection
@@ -128,6 +129,34 @@ def test_verdict_depends_on_the_host_of_the_source(
 ) -> None:
     text = two_hosts.vps.command(PolicyExplain(source, target, port))
     assert (text.partition(":")[0], detail in text) == (verdict, True), text
+
+
+def test_two_hosts_that_publish_one_port_each_lead_to_their_own_container() -> None:
+    hosts = ComposeHosts()
+    bridge = Endpoint("bridge", "e1", "172.17.0.2/16", has_gateway=True, is_bridge=True)
+    publishers = ((hosts.vps, HOST, "near"), (hosts.home, LAN, "far"))
+    for last, (host, address, name) in enumerate(publishers, 2):
+        host.describe(name, endpoints=(bridge,), published=("0.0.0.0 5432 80/tcp",))
+        host.attach(name, addresses=(f"10.2.0.{last}/24",))
+        host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{address}/24",), 0, 1376))
+    hosts.vps.command(PolicySet((annotated(policy("all", RULES)),), "anna"))
+    hosts.wait()
+    for _, address, name in publishers:
+        assert f"port 80 of name-{name} as port 5432" in hosts.vps.command(PolicyExplain(API, address, "5432"))
+
+
+@pytest.mark.parametrize(("is_closed", "verdict"), [(False, "not restricted"), (True, "unreachable")])
+def test_host_routes_to_a_nested_subnet_only_if_it_is_exposed_there(is_closed: bool, verdict: str) -> None:
+    hosts = ComposeHosts()
+    hosts.run(hosts.vps, "shop-web-1", "bridge:local")
+    hosts.vps.attach("inner", addresses=("10.72.1.7/24",))
+    outer, inner = ("10.64.0.1/12",), ("10.72.1.1/24",)
+    hosts.vps.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, outer, False))
+    hosts.vps.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, inner, False, is_closed=is_closed))
+    hosts.wait()
+    assert hosts.vps.command(PolicyExplain("shop-web-1", "10.72.1.7", "80")).startswith(verdict)
+    routed = masqueraded_as(hosts.vps.replica.facts, ME, address_of("10.72.1.7"), is_routed=True)
+    assert routed == address_of("10.64.0.1" if is_closed else "10.72.1.1")
 
 
 def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
