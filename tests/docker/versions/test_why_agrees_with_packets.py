@@ -1,11 +1,13 @@
 """Compares `weave why` and the report of `weave policy apply` with real packets, under generated policies.
 
 Under a policy, only the connections that work without any are tried, so a packet that does not arrive has been denied.
+`SEEDS` and `FIRST_SEED` choose the rounds of `test_many_random_policies`.
 """
 
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -21,6 +23,7 @@ from tests.docker.versions.policy_lab import (
 )
 from tests.docker.versions.why import claims
 from tests.docker.versions.why.attached import PROJECT, candidates, join_group, start_containers
+from tests.docker.versions.why.neighbours import behind_proxy, in_nested_subnet
 from tests.docker.versions.why.placements import project_candidates, start_project
 from tests.docker.versions.why.policies import Policy, closed_project, random_policies
 
@@ -40,6 +43,8 @@ KINDS = (
     "multicast",
     "service",
     "internet",
+    "shared",
+    "nested",
 )
 
 
@@ -64,9 +69,12 @@ def lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 @pytest.fixture(scope="module")
 def without_policies(lab: PolicyLab) -> claims.Arrivals:
     """All connections, and whether each works."""
-    connections = list(candidates(lab, start_containers(lab)))
+    containers = start_containers(lab)
+    connections = list(candidates(lab, containers))
     connections += project_candidates(lab, start_project(lab))
     join_group(lab)
+    connections += behind_proxy(lab)
+    connections += in_nested_subnet(lab, outer=containers[0])
     return send(lab, dict.fromkeys(connections, True))
 
 
@@ -116,14 +124,16 @@ def test_without_policies_why_knows_what_docker_connects(lab: PolicyLab, without
     wrong = list(claims.wrong_verdicts(working, without_policies, ""))
     for connection, answer in answers.items():
         # For other kinds, "allowed" does not claim that an address has a server.
-        if connection.kind in ("service", "internet") and connection not in working and answer.startswith("allowed"):
+        has_server = connection.kind in ("service", "internet", "isolated")
+        if has_server and connection not in working and answer.startswith("allowed"):
             wrong.append(f"{connection.kind} cannot work, but:\n{answer}")
     assert not wrong, "\n".join(wrong)
 
 
 def test_project_is_closed_and_partly_opened_again(rounds: Rounds) -> None:
     report, warnings = rounds.play(closed_project())
-    assert claims.CUTS in report
+    assert "edge/traefik to blog/web (2)" in report.partition(claims.CUTS)[2]
+    assert report.partition(claims.CUTS)[2].startswith(warnings.partition(claims.CUTS)[2] or "no cuts in a pipe")
     for output in (report, warnings):
         assert not list(claims.unnamed_services(output, rounds.arrivals)), output
     report, _ = rounds.play(random_policies(0))
@@ -133,7 +143,9 @@ def test_project_is_closed_and_partly_opened_again(rounds: Rounds) -> None:
 @pytest.mark.nightly("many random rounds")
 def test_many_random_policies(rounds: Rounds) -> None:
     seen: set[tuple[str, bool]] = set()
-    for seed in range(1, ROUNDS + 1):
+    first, count = int(os.environ.get("FIRST_SEED", 1)), int(os.environ.get("SEEDS", ROUNDS))
+    for seed in range(first, first + count):
         rounds.play(random_policies(seed))
         seen.update((connection.kind, has_arrived) for connection, has_arrived in rounds.arrivals.items())
-    assert seen == set(product(KINDS, (True, False)))
+    if (first, count) == (1, ROUNDS):
+        assert seen == set(product(KINDS, (True, False))), "the usual seeds allow and deny every kind"
