@@ -41,7 +41,7 @@ class Wording:
         """`namespaces` are those of the policies. If there is only one, names omit it."""
         self._paths = paths
         self._own_prefix = f"{min(namespaces)}/" if len(namespaces) == 1 else ""
-        self._replicas = Counter(_service_of(it) for it in paths.containers if it.links)
+        self._replicas = Counter(_service_of(it) for it in paths.containers if it.interfaces or it.bridges)
         self._exported = {end.address for it in paths.snapshot.reported.services for end in it.endpoints}
 
     def names(self, containers: Iterable[KnownContainer]) -> str:
