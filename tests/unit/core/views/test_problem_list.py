@@ -13,7 +13,7 @@ from core.facts.keys import link_key
 from core.facts.types import LinkRecord, gone
 from core.health.diagnostic import ERROR, WARNING
 from core.health.problems import Problem
-from core.mesh.status import OURSELF, ConnectionStatus
+from core.mesh.status import OURSELF, PUNCHED, ConnectionStatus
 from core.types import HostPort, Instant, LinkId, PeerName
 from core.views.problem_list import alarms, all_problems, list_notices, list_problems
 from tests.unit.core.playbook import HIGH, Playbook, hello
@@ -175,3 +175,12 @@ def test_agent_that_other_hosts_reach_need_not_be_started(hop: PeerName, advice:
     status = replace(status, mesh=replace(status.mesh, peers=peers, next_hops=((HIGH, hop),)))
     (notice,) = list_notices(status)
     assert notice.advice.startswith(advice)
+
+
+def test_agent_at_the_other_end_of_a_punched_link_need_not_be_started() -> None:
+    refused = replace(failed("connection refused", Problem.CONNECTION_REFUSED), expected=HIGH, named_as="10.0.0.5")
+    status = status_with(refused, replace(link("sleeve", ""), peer=HIGH, attributes=(PUNCHED,)))
+    peers = (*status.mesh.peers, replace(status.mesh.peers[0], peer=HIGH, is_reachable=True))
+    status = replace(status, mesh=replace(status.mesh, peers=peers, next_hops=((HIGH, HIGH),)))
+    (notice,) = list_notices(status)
+    assert notice.advice.startswith("other hosts reach its agent")
