@@ -12,7 +12,7 @@ from adapters.command.launch import plan as plans
 from adapters.command.launch import token
 from adapters.command.launch.plan import Plan, plan_launch
 from adapters.command.launch.token import JOINED, SECURE
-from adapters.shared import etc_default_weave, saved_config
+from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import write_options
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
@@ -172,3 +172,14 @@ def test_hole_punching_needs_a_password(launch: Launcher) -> None:
         launch("--hole-punching")
     assert launch("--hole-punching", password="secret").settings.config.punches_holes
     assert launch("--resume").settings.config.punches_holes
+
+
+def test_hole_punching_may_get_its_password_from_a_customised_unit(
+    launch: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the agent sees such a password, and it refuses the option if there is none."""
+    unit = systemd_unit.Unit("weave.service", is_enabled=True, is_starting=False, is_inactive=True, pid=0)
+    monkeypatch.setattr(systemd_unit, "find", lambda _: unit)
+    monkeypatch.setattr(systemd_unit, "has_other_environment", lambda: True)
+    monkeypatch.setattr(etc_default_weave, "FILE", tmp_path / "defaults")
+    assert launch("--hole-punching").settings.config.punches_holes
