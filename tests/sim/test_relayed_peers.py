@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import pytest
 
+from core.facts.keys import link_key, underlay_key
+from core.facts.types import LinkRecord, UnderlayRecord, put
 from core.health.diagnostic import ReportedProblem
+from core.mesh.connections.shared_subnets import certain_nats_of
 from core.views.problem_list import list_notices, list_problems
 from sim.actions import CutPower, ForgetAddress
 from sim.scenario import HostSpec
 from sim.world.addresses import Addresses
 from sim.world.names import address_of, nat_address_of
 from tests.sim.sites import ANN, BOB, TWO_HOMES, VPS, network_of, status_of
+from tests.unit.core.mesh.connections.known_facts import B, C, context_with
 from tests.unit.sim.watched import SimulatedNetwork
 
 PORTS = "TCP 6783, UDP 6783 and UDP 6784"
@@ -69,3 +73,14 @@ def test_host_on_another_vlan_is_named_with_its_private_address(monkeypatch: pyt
         notice.result == f"traffic to bob is relayed, although both hosts are behind the NAT at {nat_address_of(ANN)}"
     )
     assert notice.advice.endswith(f"run 'weave connect {address_of(BOB)}'")
+
+
+@pytest.mark.parametrize(
+    ("seen_at", "is_nat"), [("2001:db8:2::abcd", False), ("fe80::1%2", False), ("2001:db8:3::1", True)]
+)
+def test_unpublished_ipv6_address_is_not_taken_for_a_nat(seen_at: str, is_nat: bool) -> None:
+    """A host dials from a temporary address (RFC 8981), but publishes only its stable ones."""
+    underlay = put(underlay_key(), UnderlayRecord(("2001:db8:2::1/64",), 0, 0))
+    link = LinkRecord(f"[{seen_at}]:40000", False, True, "sleeve")
+    context = context_with({B: [underlay, put(link_key(C), link)], C: [put(link_key(B), link)]})
+    assert certain_nats_of(context.facts, B) == ([seen_at] if is_nat else [])
