@@ -96,3 +96,9 @@ def test_previous_options_return_if_the_new_agent_fails(host: FakeHost, monkeypa
         _start_or_restore(host.runtime, 1, KEY, Stored(host.data, before), new)
     assert started == [("9000", KEY), ("1300", KEY)]
     assert saved_config.load(host.data) == before
+
+
+def test_hole_punching_is_saved_for_a_stopped_host_whose_password_comes_from_elsewhere(host: FakeHost) -> None:
+    launch = saved_config.load(host.data).launch._replace(has_key=False)
+    saved_config.update(host.data, lambda _: SavedConfig(launch, encryption=saved_config.Encryption.EXPECTED))
+    assert set_options(host.runtime, ["--hole-punching"], "") == 0
