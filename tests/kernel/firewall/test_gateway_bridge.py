@@ -35,15 +35,15 @@ def container(host: Namespace) -> Iterator[Namespace]:
     container.remove()
 
 
+def bound(address: str) -> socket.socket:
+    sock = socket.socket(type=socket.SOCK_DGRAM)
+    sock.bind((address, 0))
+    sock.settimeout(TIMEOUT_S)
+    return sock
+
+
 def source_seen(container: Namespace, host: Namespace, source: str, destination: str) -> str:
     """Exchange a datagram in each direction, and return the client's address as the server sees it."""
-
-    def bound(address: str) -> socket.socket:
-        sock = socket.socket(type=socket.SOCK_DGRAM)
-        sock.bind((address, 0))
-        sock.settimeout(TIMEOUT_S)
-        return sock
-
     with container.run(lambda: bound(source)) as client, host.run(lambda: bound(destination)) as server:
         client.sendto(b"request", server.getsockname())
         _, sender = server.recvfrom(100)
@@ -60,3 +60,26 @@ def test_only_the_own_address_is_translated_and_only_on_the_gateway_interface(
     seen = [source_seen(container, host, OWN, destination) for destination in (OUTSIDE, NEIGHBOUR, FAR_SITE)]
     assert seen == [seen_outside, OWN, OWN]
     assert source_seen(container, host, IN_TUNNEL, OUTSIDE) == IN_TUNNEL
+
+
+def test_flow_that_began_before_the_table_is_translated_unless_it_works(container: Namespace, host: Namespace) -> None:
+    # Docker's rules for its DNS server enable conntrack and NAT before the container starts.
+    dockers_rules = (
+        "table ip docker { chain out { type nat hook postrouting priority 100; udp dport 53 masquerade; }; }"
+    )
+    container.sh("nft", dockers_rules).check_returncode()
+    with (
+        container.run(lambda: bound(OWN)) as unanswered,
+        container.run(lambda: bound(OWN)) as answered,
+        host.run(lambda: bound(OUTSIDE)) as server,
+    ):
+
+        def sender_seen(client: socket.socket) -> tuple[str, int]:
+            client.sendto(b"request", server.getsockname())
+            return server.recvfrom(100)[1]
+
+        sender_seen(unanswered)
+        server.sendto(b"reply", sender_seen(answered))
+        assert answered.recv(100) == b"reply"
+        gateway_bridge.set_rules(container.path, OWN, ON_GATEWAY_BRIDGE, {"tcp": (80,)}, translates_source=True)
+        assert [sender_seen(client)[0] for client in (unanswered, answered)] == [ON_GATEWAY_BRIDGE, OWN]
