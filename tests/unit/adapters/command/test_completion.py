@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import shlex
+import subprocess
+
 import pytest
 
 from adapters.command import completion
@@ -66,3 +69,10 @@ def test_completion_scripts_exist_for_bash_zsh_and_fish() -> None:
     assert all("weave completion --words" in run([shell]) for shell in ("bash", "zsh", "fish"))
     with pytest.raises(UsageError):
         run(["csh"])
+
+
+def test_bash_quotes_each_candidate() -> None:
+    nickname = "Ann's laptop; *"
+    script = f'weave() {{ echo "$NICKNAME"; }}\n{run(["bash"])}\n_weave; echo "${{COMPREPLY[@]}}"'
+    inserted = subprocess.check_output(("bash", "-c", script), env={"NICKNAME": nickname}, text=True)
+    assert shlex.split(inserted) == [nickname]

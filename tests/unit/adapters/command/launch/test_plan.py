@@ -86,6 +86,12 @@ def test_a_saved_token_is_checked_only_before_it_is_shown(
     assert (plan.key, plan.token_password) == (first.key, "")
 
 
+def test_a_saved_token_is_checked_if_its_key_was_lost(launch: Launcher, tmp_path: Path) -> None:
+    launch(JOINED, password="secret")
+    (tmp_path / saved_config.KEY).unlink()
+    assert launch(password="another").token_password == ""
+
+
 def test_launch_without_resume_does_not_reuse_a_saved_password(launch: Launcher) -> None:
     launch(password="secret")
     assert launch().key is None
