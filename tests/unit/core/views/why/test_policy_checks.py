@@ -227,3 +227,29 @@ def explain_export(host: DockerHost, client: str, *targets: tuple[Address, int],
     export = ServiceStatus("web", "export", "tcp", 8080, (), (), "tcp", endpoints, "", 0, keeps_client_address=is_kept)
     snapshot = replace(snapshot, reported=replace(snapshot.reported, services=(export,)))
     return explain_connection(snapshot, client, HOST, "8080").text
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+@pytest.mark.parametrize(
+    ("client", "server", "outer", "inner"),
+    [
+        (API, "10.72.1.7/24", "10.64.0.1/12", "10.72.1.1/24"),
+        ("2001:db8::1", "fd00:0:0:1::7/64", "fd00::1/48", "fd00:0:0:1::1/64"),
+    ],
+)
+def test_external_client_needs_a_host_that_exposes_the_targets_own_subnet(
+    client: str, server: str, outer: str, inner: str, is_closed: bool
+) -> None:
+    host = DockerHost()
+    host.attach("db", addresses=(server,))
+    assert "no host exposes" in host.command(PolicyExplain(client, "db", "80"))
+    host.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, (outer,), False))
+    host.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, (inner,), False, is_closed=is_closed))
+    text = host.command(PolicyExplain(client, "db", "80"))
+    assert ("no host exposes" in text, "needs a route through" in text) == (is_closed, not is_closed), text
+    assert "is fine" not in text
+
+
+def test_external_client_of_a_published_port_needs_no_exposed_host(covered: DockerHost) -> None:
+    assert "the network is fine" in covered.command(PolicyExplain(LAN, "db", "80"))
+    assert "no host exposes" in covered.command(PolicyExplain(LAN, "db", "90"))
