@@ -253,3 +253,14 @@ def test_external_client_needs_a_host_that_exposes_the_targets_own_subnet(
 def test_external_client_of_a_published_port_needs_no_exposed_host(covered: DockerHost) -> None:
     assert "the network is fine" in covered.command(PolicyExplain(LAN, "db", "80"))
     assert "no host exposes" in covered.command(PolicyExplain(LAN, "db", "90"))
+
+
+def test_address_that_two_hosts_share_means_the_sources_own_host() -> None:
+    hosts = ComposeHosts()
+    for last, (host, name) in enumerate(((hosts.vps, "near"), (hosts.home, "far")), 2):
+        host.attach(name, addresses=(f"10.2.0.{last}/24",))
+        host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{HOST}/24",), 0, 1376))
+    hosts.vps.command(PolicySet((policy("all", RULES),), "anna"))
+    hosts.wait()
+    for name in ("near", "far"):
+        assert "always reaches its own host" in hosts.vps.command(PolicyExplain(name, HOST, "22"))
