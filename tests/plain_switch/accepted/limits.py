@@ -20,6 +20,7 @@ from tests.plain_switch.layout import (
     ROUTED_MTU,
     Link,
     Place,
+    Port,
     Via,
 )
 from tests.plain_switch.observation import Observation
@@ -28,6 +29,7 @@ from tests.plain_switch.steps import (
     NEIGHBOUR_SWITCH,
     AgeBridges,
     BlockVxlan,
+    BusyCall,
     ChangeMac,
     Churn,
     Close,
@@ -202,6 +204,24 @@ def peers_mix_services_and_addresses(situation: Situation, step: Step) -> bool:
     return len(service_clients) == 2 and any(past.via == Via.DIRECT for past in same)
 
 
+def first_translated_call_takes_an_older_flows_port(situation: Situation, step: Step) -> bool:
+    """A host records direct UDP flows only from its first translated connection on, so that one may take their port.
+
+    A push shows that only after a busy call, which the server does not take for its last client.
+    """
+    if not isinstance(step, Push):
+        return False
+    direct_clients = set()
+    for past in situation.past:
+        if not isinstance(past, Request) or situation.end_at(past.target) != step.source:
+            continue
+        if isinstance(past, Datagram) and past.via == Via.DIRECT and past.source_port == Port.HIGH:
+            direct_clients.add((past.source, past.version))
+        elif isinstance(past, BusyCall) and (past.source, past.version) in direct_clients:
+            return True
+    return False
+
+
 def moved_ports_stay_with_their_kind_of_port(situation: Situation, step: Step) -> bool:
     """A clash is resolved by the eBPF programs of the client's host for a guest in a container, and otherwise by NAT.
 
@@ -333,6 +353,7 @@ AVOIDED = (
     firewall_rejects_on_the_second_bridge,
     host_calls_its_own_floating_address,
     peers_mix_services_and_addresses,
+    first_translated_call_takes_an_older_flows_port,
     moved_ports_stay_with_their_kind_of_port,
     moved_ports_stay_with_local_or_remote_servers,
     routed_replies_follow_the_hosts_path_mtu,
