@@ -21,13 +21,11 @@ from pathlib import Path
 
 from datapath.netlink import xfrm
 from datapath.netlink.xfrm import IN, OUT, FilterPolicy, Selector, family_of
+from datapath.packet_mark import OURS
 
 ALLOW_PRIORITY, BLOCK_PRIORITY = 0x7765_0001, 0x7765_0002
 """The policy priorities: the ASCII letters `we` and a number. The lowest value wins, so an exception overrides the
 block policy. Other programs' policies usually have lower values still."""
-MARK = 1 << 28
-"""The packet mark bit that our eBPF programs set on each packet they send; `OURS` in `bpf/weave.bpf.c`. Kubernetes uses
-bits 14 and 15, Tailscale 16 to 23, and Cilium 0 to 15."""
 IPV6_FILE = Path("/proc/self/net/if_inet6")
 """Exists if and only if the kernel has IPv6."""
 
@@ -93,7 +91,7 @@ def _exceptions(port: int, address: str) -> tuple[FilterPolicy, FilterPolicy]:
         FilterPolicy(Selector(address, None, port), IN, ALLOW_PRIORITY, is_open=True, family=family_of(address)),
         # Only packets with our mark may be sent. Packets from other local senders match the block policy.
         FilterPolicy(
-            Selector(None, address, port), OUT, ALLOW_PRIORITY, is_open=True, family=family_of(address), mark=MARK
+            Selector(None, address, port), OUT, ALLOW_PRIORITY, is_open=True, family=family_of(address), mark=OURS
         ),
     )
 

@@ -6,7 +6,6 @@ import select
 import socket
 from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -195,11 +194,6 @@ def test_unprivileged_host_users_can_reach_remote_containers(world: World) -> No
         assert receiver.recv(100) == b"hello"
     receiver.close()
     sh("ip", "-n", a.name, "addr", "del", "10.32.9.1/12", "dev", "weave")
-
-
-def test_firewall_mark_matches_the_mark_in_the_ebpf_source() -> None:
-    source = Path(overlay_firewall.__file__).parents[1] / "bpf" / "weave.bpf.c"
-    assert f"#define OURS {overlay_firewall.MARK:#x}\n" in source.read_text()
 
 
 def test_non_vxlan_traffic_between_hosts_is_not_filtered(world: World) -> None:
