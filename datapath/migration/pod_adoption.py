@@ -22,13 +22,14 @@ from pathlib import Path
 from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_IPSET, ipset
 
+from core.kernel.aliases_and_labels import alias_of, label_of
+from core.kernel.gso_size import GSO_SIZE_MAX
 from core.kernel.ifnames_and_macs import host_ifname
 from core.membership.migration import OldInterface
 from datapath.bpf import syscall, tc_filters
 from datapath.devices import ipv6
 from datapath.devices.bridge_and_vxlan import delete, find_bridge
-from datapath.devices.container_interfaces import GSO_SIZE_MAX, alias_of, set_ipv4_sysctl
-from datapath.devices.exposed_addresses import label_of
+from datapath.devices.container_interfaces import set_ipv4_sysctl
 from datapath.firewall.nftables_cache import NFT_HEADER_SIZE
 from datapath.netlink import changes, client, iproute
 from datapath.netlink.interfaces import (

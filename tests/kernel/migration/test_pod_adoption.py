@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from core.kernel.aliases_and_labels import alias_of
 from core.kernel.ifnames_and_macs import host_ifname
 from core.membership.migration import OldInterface
-from datapath.devices.container_interfaces import alias_of
 from datapath.migration import pod_adoption
 from datapath.netlink.interfaces import find_created
 from tests.kernel.datapath_world import Namespace

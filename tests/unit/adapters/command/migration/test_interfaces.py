@@ -8,8 +8,9 @@ import pytest
 
 from adapters.command.migration import interfaces
 from adapters.shared.command_line import Failure
+from core.kernel.aliases_and_labels import alias_of
 from core.kernel.ifnames_and_macs import host_ifname
-from datapath.devices import container_interfaces, exposed_addresses
+from datapath.devices import exposed_addresses
 from datapath.netlink.interfaces import find_created
 from tests.kernel.datapath_world import Namespace, sh
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -41,7 +42,7 @@ def test_only_the_interface_on_the_bridge_is_found_and_marked(namespaces: tuple[
         assert (found.ifname, found.cidrs) == ("ethwe", ("10.44.0.1/12",))
         host.run(lambda found=found: interfaces.mark(found))
     port = host.run(lambda: find_created(host_ifname(container.name, "ethwe")))
-    assert (port.alias, port.is_up) == (container_interfaces.alias_of(container.name, "ethwe", container.path), True)
+    assert (port.alias, port.is_up) == (alias_of(container.name, "ethwe", container.path), True)
 
 
 def test_exposed_addresses_are_labelled_without_losing_their_routes(namespaces: tuple[Namespace, Namespace]) -> None:
@@ -74,7 +75,7 @@ def test_port_of_an_earlier_namespace_gives_up_its_name(namespaces: tuple[Namesp
         host.run(lambda: interfaces.mark(stale))
         for netns in (container, sidecar):
             port = host.run(lambda netns=netns: find_created(host_ifname(netns.name, "ethwe")))
-            assert port.alias == container_interfaces.alias_of(netns.name, "ethwe", netns.path)
+            assert port.alias == alias_of(netns.name, "ethwe", netns.path)
             assert f"ethwe@if{port.index}:" in sh("ip", "-n", netns.name, "link")
     finally:
         sidecar.remove()
