@@ -1,4 +1,4 @@
-"""The twin's network policy, written from `policy.md` and from "Policy enforcement" in `datapath.md`.
+"""The twin's network policy, written from `policy.md`, `policy-rules.md` and "Policy enforcement" in `datapath.md`.
 
 Each host judges the connections of its own containers in its forward chain, which is after DNAT and before SNAT. What
 a container and its own host send each other does not pass that chain. The bridge judges groups and raw frames.
