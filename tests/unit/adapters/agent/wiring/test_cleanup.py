@@ -11,7 +11,7 @@ import pytest
 from adapters.agent.runtimes.cni.install import READY
 from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.agent.storage.journal_file import JournalError
-from adapters.agent.wiring import cleanup
+from adapters.agent.wiring import cleanup, leftovers
 from adapters.agent.wiring.cleanup import discard_cluster, reset
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_name import JOURNAL_FILE
@@ -23,8 +23,8 @@ from tests.unit.core.playbook import ME
 def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
     """The settings of a host that has run before."""
     kernel = SimpleNamespace(**dict.fromkeys(("remove", "remove_all", "set_down", "close"), lambda: None))
-    for name in ("tap", "dns_redirect", "published_ports"):
-        monkeypatch.setattr(cleanup, name, kernel)
+    for module, name in ((leftovers, "tap"), (leftovers, "dns_redirect"), (cleanup, "published_ports")):
+        monkeypatch.setattr(module, name, kernel)
     monkeypatch.setattr(cleanup, "KernelDriver", lambda *_, **__: kernel)
     for name in (
         HISTORY_FILE,
