@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -122,9 +123,13 @@ def test_policy_warning_names_exactly_the_containers_with_a_second_interface(hos
         one.run(f"{run} -d --name {name} {SERVE}")
         has_gateway = "default" in one.run(f"docker exec {name} ip route")
         assert has_gateway == (name in ("plugged", "proxied"))
-    expected = "plugged on host1 (Docker's bridge docker_gwbridge), proxied on host1 (Docker's bridge docker0). To "
-    expected += "cover Docker's bridges"
-    eventually(lambda: f"have one: {expected}" in one.run(f"echo '{DENY_ALL}' | weave policy apply -"))
+
+    def named() -> set[str]:
+        output = one.run(f"echo '{DENY_ALL}' | weave policy apply -")
+        return set("".join(re.findall(r"stay open for (.*); to cover them", output)).split(", "))
+
+    expected = {"plugged on Docker's bridge docker_gwbridge", "proxied on Docker's bridge docker0"}
+    eventually(lambda: named() == expected)
     verdicts = one.run("for name in plugged proxied internal alone; do weave why $name 192.0.2.1:80 | head -1; done")
     assert [line.split(":")[0] for line in verdicts.splitlines()] == ["allowed", "allowed", "denied", "denied"]
     one.run("weave policy rm deny-all")

@@ -117,7 +117,7 @@ class PolicyLab:
         return not any(self.arrives(client, (address, port), kind, is_expected=False, source=source) for kind in kinds)
 
     def enforce(self, *policies: dict[str, Any]) -> str:
-        """Replace all policies, wait until both hosts enforce them, and return the warnings of `weave policy apply`."""
+        """Replace all policies, wait until both hosts enforce them, and return the standard error of the command."""
         host, warnings = self.hosts[0], ""
         if policies:
             text = "\n---\n".join(map(json.dumps, policies))

@@ -93,7 +93,7 @@ def test_egress_policy_holds_on_every_kind_of_attachment_until_its_annotation_is
     assert covered_ports(host) == 0
     assert all(lab.reaches(container, ELSEWHERE) for container in containers)
 
-    assert lab.enforce(ONLY_API) == ""
+    assert lab.enforce(ONLY_API).startswith("The file cuts:"), "any warning would come first"
     forbidden = ((ELSEWHERE, PORT), (API, OTHER_PORT), (HOSTS[0], PORT), (HOSTS[0], 8081), (PRIVATE, 53))
     with ThreadPoolExecutor(20) as pool:
         assert all(
@@ -123,7 +123,7 @@ def test_private_range_does_not_admit_the_clients_of_the_userland_proxy(lab: Pol
     host = lab.hosts[0]
     db = lab.run(host, "db", "--net=weave", "-lapp=db", f"-p5432:{PORT}")
     other = lab.run(host, "other", "--net=weave")
-    assert admit(f"{API}/32", "172.16.0.0/12") == ""
+    assert admit(f"{API}/32", "172.16.0.0/12").startswith("The file cuts:"), "any warning would come first"
     assert lab.reaches(lab.outside, HOSTS[0], 5432, API)
     assert lab.reaches(db, ELSEWHERE)
     hidden = ((lab.outside, HOSTS_IPV6[0]), (other, HOSTS[0]), (namespace_of(host), "127.0.0.1"))
