@@ -40,13 +40,29 @@ def policies_take_the_next_speaker_for_the_client(situation: Situation, step: St
     """
     if situation.policy is None or situation.policy.ingress is None:
         return False
+    return any(_is_lone_reply(situation, step, call) for call in _translated_before_any_policy(situation))
+
+
+def egress_rules_see_the_host_in_an_older_flow(situation: Situation, step: Step) -> bool:
+    """A server that sends next in such a flow opens it, and addresses a masqueraded client as its host.
+
+    The server's egress rules must then allow that host, whereas the twin's firewall sees the client.
+    """
+    if situation.policy is None or situation.policy.egress is None:
+        return False
+    masqueraded = filter(_is_masqueraded, _translated_before_any_policy(situation))
+    return any(_is_lone_reply(situation, step, call) for call in masqueraded)
+
+
+def _translated_before_any_policy(situation: Situation) -> list[Datagram]:
+    """Return the datagrams that containers have sent to services while there was no policy."""
     policy, older = situation.story.policy, []
     for past in situation.past:
         if isinstance(past, SetPolicy):
             policy = past.policy
         elif isinstance(past, Datagram) and past.via != Via.DIRECT and past.source in CONTAINERS and policy is None:
             older.append(past)
-    return any(_is_lone_reply(situation, step, call) for call in older)
+    return older
 
 
 def replies_through_conntrack_outlive_their_policy(situation: Situation, step: Step) -> bool:
@@ -142,6 +158,7 @@ def _is_lone_reply(situation: Situation, step: Step, request: Request) -> bool:
 AVOIDED = (
     policies_guess_the_server_by_its_port,
     policies_take_the_next_speaker_for_the_client,
+    egress_rules_see_the_host_in_an_older_flow,
     replies_through_conntrack_outlive_their_policy,
     ingress_rules_let_a_server_finish,
     egress_to_a_host_includes_its_masqueraded_clients,
