@@ -19,6 +19,8 @@ from dataclasses import dataclass, fields
 from enum import Enum
 from typing import Any, ClassVar, NewType, get_args, get_type_hints
 
+from core.formats.lists import abridged
+
 HostIndex = NewType("HostIndex", int)
 """The index of a host in its scenario, starting at 0."""
 NAMES_SHOWN = 3
@@ -97,7 +99,7 @@ class Action:
             elif HostIndex in get_args(hint):
                 parts.append(f"{name} {' '.join(names[index] for index in value)}")
             elif isinstance(value, tuple):
-                parts.append(f"{name} {listed(tuple(map(str, value)))}")
+                parts.append(f"{name} {names_text(tuple(map(str, value)))}")
             else:
                 parts.append(f"{name} {value}")
         return re.sub(r"\s+", " ", " ".join(parts))
@@ -131,11 +133,10 @@ def _hyphenated(name: str) -> str:
     return re.sub(r"(?<!^)(?=[A-Z])", "-", name).lower()
 
 
-def listed(items: tuple[str, ...]) -> str:
+def names_text(items: tuple[str, ...]) -> str:
     """Join names with commas, abbreviating a long list."""
-    if len(items) <= NAMES_SHOWN:
-        return ", ".join(items)
-    return f"{', '.join(items[: NAMES_SHOWN - 1])} and {len(items) - NAMES_SHOWN + 1} more"
+    # The count takes the place of the last name.
+    return abridged(items, NAMES_SHOWN if len(items) <= NAMES_SHOWN else NAMES_SHOWN - 1)
 
 
 _HINTS: dict[type, dict[str, Any]] = {}

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from core.formats.lists import first_items
+
 LINES_MAX = 100
 """Longer output is summarised."""
 SHOWN_MAX = 10
@@ -18,8 +20,7 @@ def counted(kinds: Iterable[str]) -> str:
 
 def first_of(unhealthy: list[str]) -> list[str]:
     """Return the first entries, and how many more there are."""
-    more = len(unhealthy) - SHOWN_MAX
-    return [*unhealthy[:SHOWN_MAX], *([f"… and {more} more with problems"] if more > 0 else [])]
+    return first_items(unhealthy, SHOWN_MAX, "… and {} more with problems")
 
 
 def status_summary(part: str, text: str) -> str:

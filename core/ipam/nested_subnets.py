@@ -15,6 +15,7 @@ from core.context import Context
 from core.facts.derived import Index, Memo
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
+from core.formats.lists import first_items
 from core.ipam.ring.owned_ranges import Range
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of
 
@@ -57,8 +58,7 @@ class NestedSubnets:
                     intruders.append(f"{cidr} of {read_attachment_key(key)[0]} is inside {subnet}")
         if not intruders:
             return ()
-        more = f", and {len(intruders) - SHOWN_MAX} more" if len(intruders) > SHOWN_MAX else ""
-        return (f"some subnets are not isolated: {', '.join(intruders[:SHOWN_MAX])}{more}; {REMEDY}",)
+        return (f"some subnets are not isolated: {', '.join(first_items(intruders, SHOWN_MAX))}; {REMEDY}",)
 
     def _find_outside(self, lo: Address, hi: Address) -> tuple[Range, ...]:
         at, parts = lo, []

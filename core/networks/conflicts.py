@@ -12,6 +12,7 @@ from core.containers.index import by_holder
 from core.context import Context
 from core.defaults import ENDPOINT, SHORT_ID_SIZE
 from core.facts.types import ContainerRecord
+from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.ipam.peer_names import PeerLabels
@@ -73,8 +74,8 @@ class _Names(NamedTuple):
         return " and ".join((*parts, *([self.containers(by_project[""])] if "" in by_project else [])))
 
     def containers(self, claims: Sequence[Claim]) -> str:
-        shown = " and ".join(f"{self._name(claim)} on {self.labels.of(claim.peer)}" for claim in claims[:SHOWN_MAX])
-        return shown + (f" and {len(claims) - SHOWN_MAX} more" if len(claims) > SHOWN_MAX else "")
+        names = [f"{self._name(claim)} on {self.labels.of(claim.peer)}" for claim in claims]
+        return abridged(names, SHOWN_MAX, separator=" and ")
 
     def _project(self, claim: Claim) -> str:
         record = self.records.get((claim.peer, claim.holder))

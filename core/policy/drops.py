@@ -5,6 +5,7 @@ from __future__ import annotations
 from core.context import Context
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
+from core.formats.lists import abridged
 from core.kernel.policy_objects import NO_SET, DropReason, PolicyDrop
 from core.policy.compiler import Tables
 from core.policy.explain import title_at
@@ -73,6 +74,5 @@ def _dropped_by(tables: Tables, drop: PolicyDrop) -> str:
     if known is None:
         return "denied by a policy that has since changed"
     titles = [policy.title for policy in known.policies]
-    more = f" and {len(titles) - POLICIES_SHOWN} more" if titles[POLICIES_SHOWN:] else ""
     direction = "ingress" if drop.is_into else "egress"
-    return f"{direction} not allowed by {', '.join(titles[:POLICIES_SHOWN])}{more}"
+    return f"{direction} not allowed by {abridged(titles, POLICIES_SHOWN)}"

@@ -10,6 +10,7 @@ from core.facts.definitions import name_of, title_of
 from core.facts.keys import POLICY_PREFIX
 from core.facts.record_register import Definition, RecordRegister, value_of
 from core.facts.types import PolicyRecord
+from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.services.command_text import command_of
@@ -50,9 +51,7 @@ class Conflict:
 
     def problem(self) -> ReportedProblem:
         """Return its warning."""
-        losers = " or ".join(map(str, self.losers[:NAMED_MAX]))
-        if len(self.losers) > NAMED_MAX:
-            losers += f" or {len(self.losers) - NAMED_MAX} more"
+        losers = abridged([str(loser) for loser in self.losers], NAMED_MAX, separator=" or ", rest=" or {} more")
         message = f"{title_of(self.key)} was changed concurrently: {self.winner} is in force, not {losers}"
         check = "policy" if self.is_policy else "service"
         return warning(Problem.WRITE_CONFLICT, check, message, self._advice(), subject=name_of(self.key))

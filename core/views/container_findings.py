@@ -14,6 +14,7 @@ from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
 from core.facts.keys import labels_key, peer_key
 from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
+from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
@@ -22,8 +23,6 @@ from core.policy.compiler import Tables
 from core.policy.proxied_clients import open_to_proxy
 from core.types import PeerName
 
-NAMES_MAX = 10
-"""The number of containers or hosts that a finding names."""
 IMAGE, LABEL = "image", "label"
 Trait = tuple[str, str, str]
 """`IMAGE` or `LABEL`, a key and a value."""
@@ -89,7 +88,7 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
         result = (
             "policies do not cover a container's second interface, which carries its traffic to the outside, its "
             f"published ports and traffic from its neighbours there. These selected containers have one: "
-            f"{listed(containers)}"
+            f"{abridged_set(containers)}"
         )
         is_annotated = all(all(networks.values()) for _, _, networks in selected)
         advice = remedy((record for _, record, _ in selected), is_annotated=is_annotated)
@@ -99,7 +98,7 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
     ]:
         result = (
             "a policy allows 127.0.0.1, as which Docker's userland proxy also admits all IPv6 clients and the host's "
-            f"other containers, but these ports are published on other addresses: {listed(ports)}"
+            f"other containers, but these ports are published on other addresses: {abridged_set(ports)}"
         )
         advice = "publish them on localhost only, as in '-p 127.0.0.1:8080:80', or remove that address from the policy"
         yield warning(Problem.POLICY_ADMITS_PROXY, "policy", result, advice)
@@ -108,7 +107,7 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
 def unpublished(names: tuple[str, ...]) -> Iterator[ReportedProblem]:
     """Yield a finding for this host's containers whose state does not fit into its stream."""
     if names:
-        result = f"this host has no room to publish the state of {listed(names)}, so they always count as ready"
+        result = f"this host has no room to publish the state of {abridged_set(names)}, so they always count as ready"
         advice = "remove stopped containers, or spread containers over more hosts"
         yield warning(Problem.CONTAINER_UNPUBLISHED, "containers", result, advice)
 
@@ -130,14 +129,7 @@ def nickname(facts: FactIndex, peer: PeerName) -> str:
 
 def hosts_text(facts: FactIndex, peers: Iterable[PeerName]) -> str:
     """Name hosts for a message."""
-    return listed(nickname(facts, peer) for peer in peers)
-
-
-def listed(names: Iterable[str]) -> str:
-    """Join the first of the distinct names for a message."""
-    distinct = sorted(dict.fromkeys(names))
-    more = f" and {len(distinct) - NAMES_MAX} more" if len(distinct) > NAMES_MAX else ""
-    return ", ".join(distinct[:NAMES_MAX]) + more
+    return abridged_set(nickname(facts, peer) for peer in peers)
 
 
 def _traits(record: ContainerRecord, shared: LabelsRecord | None) -> Iterator[Trait]:
@@ -158,5 +150,5 @@ def _differences(hosts: list[OrderedSet[Trait]]) -> str:
         known = [traits for traits in hosts if any(trait[0] == kind for trait in traits)]
         partial = (trait for traits in known for trait in traits if not all(trait in other for other in known))
         keys[kind] = OrderedSet(key for trait_kind, key, _ in partial if trait_kind == kind)
-    labels = listed(map(ascii, keys[LABEL]))
+    labels = abridged_set(map(ascii, keys[LABEL]))
     return " and ".join(filter(None, ("its image" if keys[IMAGE] else "", labels and f"the labels {labels}")))

@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from core.containers.index import by_holder
 from core.defaults import MTU_MIN_IPV6
 from core.facts.index import FactIndex
+from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
-from core.views.container_findings import NAMES_MAX
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
 
@@ -30,14 +30,14 @@ def mtu_problems(status: Status, facts: FactIndex) -> Iterator[ReportedProblem]:
         name = known_name or names.name_of(peer, item.container) or item.container
         groups.setdefault((item.mtu, item.network_mtu), {})[name] = None
     for (mtu, network_mtu), containers in sorted(groups.items()):
-        yield _problem(sorted(containers), mtu, network_mtu)
+        yield _problem(list(containers), mtu, network_mtu)
 
 
 def _problem(names: list[str], mtu: int, network_mtu: int) -> ReportedProblem:
-    listed = ", ".join(names[:NAMES_MAX]) + (f" and {len(names) - NAMES_MAX} more" if len(names) > NAMES_MAX else "")
+    containers = abridged_set(names)
     lost = "sent from" if mtu > network_mtu else "sent to"
     text = (
-        f"the MTU is {mtu} in {listed}, but {network_mtu} on the network: large frames that are {lost} there "
+        f"the MTU is {mtu} in {containers}, but {network_mtu} on the network: large frames that are {lost} there "
         "may be lost, such as multicast and broadcast datagrams"
     )
     advice = "remove any MTU setting from each container and from its CNI or Podman network, and restart the container"

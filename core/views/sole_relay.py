@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from core.facts.index import FactIndex
 from core.facts.keys import home_key, link_key, peer_key, underlay_key
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, UnderlayRecord
+from core.formats.lists import abridged
 from core.ipam.peer_names import SHOWN_MAX
 from core.mesh.connections.peer_locations import is_public
 from core.mesh.routing.routing import Graph
@@ -21,9 +22,8 @@ def sole_relay_note(facts: FactIndex, graph: Graph, me: PeerName) -> str:
     parts = _parts_without(facts, graph, me)
     if len(parts) < 2:
         return ""
-    listed = " and ".join(_names(facts, part) for part in parts[:SHOWN_MAX])
-    more = f" and {len(parts) - SHOWN_MAX} more" if len(parts) > SHOWN_MAX else ""
-    return f"this host was the only link between {listed}{more}; to join them again, {_remedy(facts, parts, me)}"
+    sides = abridged([_names(facts, part) for part in parts], SHOWN_MAX, separator=" and ")
+    return f"this host was the only link between {sides}; to join them again, {_remedy(facts, parts, me)}"
 
 
 def _parts_without(facts: FactIndex, graph: Graph, me: PeerName) -> list[list[PeerName]]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from core.events import Allocate, Claim, Free
 from core.types import Address, address_of, address_text
-from sim.action import Action, ActionCategory, HostAction, HostIndex, listed
+from sim.action import Action, ActionCategory, HostAction, HostIndex, names_text
 from sim.faults.containers import has_room, new_name
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
@@ -37,7 +37,7 @@ class AllocateAddresses(HostAction):
         return bool(names)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"allocate {listed(self.idents)}"
+        return f"allocate {names_text(self.idents)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +103,7 @@ class ReleaseAddresses(HostAction):
         return bool(names)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"release {listed(self.idents)}"
+        return f"release {names_text(self.idents)}"
 
 
 def taken(context: GeneratorContext, host: Host) -> Iterator[Action]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.formats.lists import first_items
 from core.ipam.address_range import amount
 from core.replica import Replica
 from core.views.status import Status
@@ -64,5 +65,4 @@ def _status(status: Status) -> Iterator[str]:
 
 
 def _list(items: list[str]) -> str:
-    shown = ", ".join(items[:SHOWN_MAX]) or "none"
-    return f"{shown}, and {len(items) - SHOWN_MAX} more" if len(items) > SHOWN_MAX else shown
+    return ", ".join(first_items(items, SHOWN_MAX)) or "none"

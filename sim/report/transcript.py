@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from core.effects import Ok
 from core.events import AttachRequested
+from core.formats.lists import abridged
 from core.log_level import LogLevel
 from sim.action import ActionCategory
 from sim.faults.containers import ExitContainer
@@ -247,4 +248,4 @@ class _TranscriptWriter:
         while shown < len(texts) and size + len(texts[shown]) + 2 <= TEXT_SIZE:
             size += len(texts[shown]) + 2
             shown += 1
-        return "; ".join(texts[:shown]) + (f"; {len(texts) - shown} more" if shown < len(texts) else "")
+        return abridged(texts, shown, separator="; ", rest="; {} more")

@@ -22,6 +22,7 @@ from adapters.agent.http.time_parser import moment
 from adapters.agent.storage.history_reader import HistoryError, learnt, past
 from adapters.agent.storage.history_reader import Past as StoredPast
 from core.config import Config
+from core.formats.lists import first_items
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
 from core.types import utc_text
@@ -152,13 +153,12 @@ def why_text(explanation: Explanation) -> str:
 def why_brief(explanation: Explanation) -> str:
     """Format only the main steps of an explanation, for a terminal."""
     main = [step for step in explanation.steps if step.is_main]
-    lines, depths = [explanation.headline], list[int]()
-    for step in main[:BRIEF_STEPS_MAX]:
+    steps, depths = list[str](), list[int]()
+    for step in main:
         # A step whose parent is left out moves up.
         depths = [*(depth for depth in depths if depth < step.depth), step.depth]
-        lines.append(f"{'  ' * len(depths)}{step.text}" + (f" at {utc_text(step.at_ms)} UTC" if step.at_ms else ""))
-    if len(main) > BRIEF_STEPS_MAX:
-        lines.append(f"  … and {len(main) - BRIEF_STEPS_MAX} more lines")
+        steps.append(f"{'  ' * len(depths)}{step.text}" + (f" at {utc_text(step.at_ms)} UTC" if step.at_ms else ""))
+    lines = [explanation.headline, *first_items(steps, BRIEF_STEPS_MAX, "  … and {} more lines")]
     if explanation.kind != "unknown":
         lines.append("Add -v for the whole history.")
     return lines_of(lines)

@@ -9,6 +9,7 @@ from typing import Any
 from adapters.agent.http.sanitize import lines_of
 from adapters.shared.container_ids import with_short_ids
 from core.facts.definitions import title_of
+from core.formats.lists import abridged
 from core.policy.selection import selection_notes
 from core.policy.status import OnePolicy, PolicyStatus
 from core.types import utc_text
@@ -34,13 +35,8 @@ def policies_text(status: Status) -> str:
         if policy is not None and policy.uncovered:
             lines.append(f"  ! does not cover all interfaces of {', '.join(policy.uncovered)}")
     if policy_status.unlabelled:
-        shown = with_short_ids(", ".join(policy_status.unlabelled[:UNLABELLED_SHOWN]))
-        more = (
-            f" and {len(policy_status.unlabelled) - UNLABELLED_SHOWN} more"
-            if policy_status.unlabelled[UNLABELLED_SHOWN:]
-            else ""
-        )
-        lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}{more}")
+        shown = with_short_ids(abridged(policy_status.unlabelled, UNLABELLED_SHOWN))
+        lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}")
     if policy_status.problem:
         lines.append(
             f"! this host is stricter than the policies because the kernel rejected an update: {policy_status.problem}"

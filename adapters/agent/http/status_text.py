@@ -14,6 +14,7 @@ from adapters.agent.part import Entry
 from core.config import WEAVE_NET
 from core.defaults import DOCKER_NETWORK, ENDPOINT
 from core.dns.status import NameStatus
+from core.formats.lists import first_items
 from core.health.diagnostic import WARNING, ReportedProblem
 from core.health.problems import Problem
 from core.ipam.address_range import amount
@@ -147,8 +148,7 @@ def _blocks(status: Status, parts: Iterable[Block], networks: Networks, warnings
 
 
 def _first(lines: list[str], full_list: str) -> list[str]:
-    more = len(lines) - LISTED_MAX
-    return lines if more <= 0 else [*lines[:LISTED_MAX], f"and {more} more; see {full_list}"]
+    return first_items(lines, LISTED_MAX, "and {} more; see " + full_list)
 
 
 def _blocks_text(blocks: Iterable[Block]) -> str:

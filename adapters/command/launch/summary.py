@@ -14,6 +14,7 @@ from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.defaults import DOCKER_NETWORK
+from core.formats.lists import abridged
 from core.health.diagnostic import ERROR
 
 CONNECT_S = 4.0
@@ -81,8 +82,7 @@ def _connections(settings: Settings) -> Iterator[str]:
             break
         time.sleep(POLL_S)
     if names:
-        more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
-        yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
+        yield f"It is connected to {abridged(names, SHOWN_MAX)}."
     yield from problem_lines(settings.socket, is_connected=bool(names))
 
 

@@ -11,6 +11,7 @@ from core.defaults import DATA_DIRECTORY
 from core.facts.derived import Memo
 from core.facts.index import FactIndex
 from core.facts.types import HostKeyRecord
+from core.formats.lists import first_items
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.ipam.peer_names import SHOWN_MAX, PeerLabels
@@ -83,11 +84,10 @@ class LockAlarms:
                 yield alarm(Problem.HOST_KEY_SHARED, text, new_key_advice(is_locked=access.is_locked))
         for peer, changes in LaterChanges(self._context, access).by_peer().items():
             name = self._labels.of(peer)
-            more = f", and {len(changes) - SHOWN_MAX} more" if len(changes) > SHOWN_MAX else ""
             yield alarm(
                 Problem.CHANGED_AFTER_REVOCATION,
                 f"changes that {name} made after it was revoked, or that were unknown then, have reached the network: "
-                f"{', '.join(changes[:SHOWN_MAX])}{more}",
+                f"{', '.join(first_items(changes, SHOWN_MAX))}",
                 f"undo those that you do not want, then run 'weave revoke --acknowledge {shlex.quote(name)}'",
                 subject=name,
             )

@@ -11,6 +11,7 @@ import shlex
 from core.context import Context
 from core.facts.keys import host_key_key
 from core.facts.types import HostKeyRecord, InvitationRecord
+from core.formats.lists import abridged
 from core.ipam.peer_names import SHOWN_MAX, PeerLabels
 from core.membership.lock.access_list import AccessList
 from core.membership.lock.saved_state import SHORT_ID_SIZE
@@ -60,6 +61,5 @@ def _valid(context: Context, access: AccessList) -> list[InvitationRecord]:
 
 
 def _cancel_commands(invitations: list[InvitationRecord]) -> str:
-    commands = ", ".join(f"'weave invite --cancel {item.id[:SHORT_ID_SIZE]}'" for item in invitations[:SHOWN_MAX])
-    more = len(invitations) - SHOWN_MAX
-    return f"{commands}, and the same for {more} more in 'weave invite --list'" if more > 0 else commands
+    commands = [f"'weave invite --cancel {item.id[:SHORT_ID_SIZE]}'" for item in invitations]
+    return abridged(commands, SHOWN_MAX, rest=", and the same for {} more in 'weave invite --list'")

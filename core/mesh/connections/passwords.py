@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from core.config import Config
+from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.mesh.connections.session import Session
@@ -64,6 +65,5 @@ def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[Report
     )
     state = "all neighbours use the new password; once every host reports this, set it again without WEAVE_OLD_PASSWORD"
     if late:
-        more = f" and {len(late) - NAMED_MAX} more" if len(late) > NAMED_MAX else ""
-        state = f"not changed yet: {', '.join(late[:NAMED_MAX])}{more}"
+        state = f"not changed yet: {abridged(late, NAMED_MAX)}"
     return (alarm(Problem.PASSWORD_CHANGING, f"the password is being changed, and {accepted}", state),)

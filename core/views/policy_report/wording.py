@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
 
 from core.containers.published_ports import PUBLISHED_MAX
+from core.formats.lists import NAMES_MAX, abridged_set
 from core.ordered_set import OrderedSet
-from core.views.container_findings import NAMES_MAX, listed
 from core.views.policy_report.changes import Change, Effect, Extent, Kind
 from core.views.why.dependencies import needed_services
 from core.views.why.known_containers import KnownContainer
@@ -49,7 +49,7 @@ class Wording:
         services: dict[tuple[str, str], list[KnownContainer]] = {}
         for container in OrderedSet(containers):
             services.setdefault(_service_of(container), []).append(container)
-        return listed(self._name(*service, replicas) for service, replicas in services.items())
+        return abridged_set(self._name(*service, replicas) for service, replicas in services.items())
 
     def sections(self, changes: Sequence[Change], cause: str) -> Iterator[str]:
         """Yield a title and the lines for each effect that some change has, the cuts last."""
@@ -64,7 +64,7 @@ class Wording:
         name = (f"{project}/{service}" if project else service).removeprefix(self._own_prefix)
         count, total = len(replicas), self._replicas[project, service]
         if count < total:
-            return f"{name} ({count} of {total}, on {listed(self._paths.labels.of(it.peer) for it in replicas)})"
+            return f"{name} ({count} of {total}, on {abridged_set(self._paths.labels.of(it.peer) for it in replicas)})"
         return f"{name} ({count})" if count > 1 else name
 
     def _line(self, change: Change) -> str:
@@ -77,7 +77,7 @@ class Wording:
         line += _extent(change)
         if change.difference.effect is Effect.CUT:
             needs = needed_services(change.sources, change.targets, self._paths.snapshot.context.config.domain)
-            if lost := listed(f"{client} depends on {server}" for client, server in needs):
+            if lost := abridged_set(f"{client} depends on {server}" for client, server in needs):
                 line += f"; {lost}"
         return line
 
@@ -104,9 +104,9 @@ def _extent(change: Change) -> str:
         case Extent.SOME_PATHS:
             return f", for some {PATHS.get(change.kind, 'clients')}"
         case Extent.ON_PORTS:
-            return f", on {listed(port.text for port in difference.ports)}"
+            return f", on {abridged_set(port.text for port in difference.ports)}"
         case Extent.EXCEPT_PORTS:
-            return f", except on {listed(port.text for port in difference.ports)}"
+            return f", except on {abridged_set(port.text for port in difference.ports)}"
         case Extent.UNKNOWN:
             return ", because that depends on an unknown address"
     return ""

@@ -15,12 +15,13 @@ from core.defaults import IFNAME, REPLICATED_LABEL
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, LocalContainerRecord
+from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.networks.advice import replace_bridge
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-from core.views.container_findings import differing_copies, hosts_text, listed
+from core.views.container_findings import differing_copies, hosts_text
 from core.views.projects.replicas import HostStates, ServiceReplica, is_reached
 
 Members = Sequence[tuple[PeerName, LocalContainerRecord]]
@@ -73,7 +74,7 @@ def service_in_other_project(project: str, service: str, others: Collection[str]
     """Return the problem of a missing dependency that other projects have."""
     result = (
         f"the Compose project {project} depends on the service {service}, which exists only in another "
-        f"project ({listed(others)}), so that name does not resolve for {project}"
+        f"project ({abridged_set(others)}), so that name does not resolve for {project}"
     )
     advice = (
         f"start {service} in {project} with 'weave compose-up'; or, if these are one application, set the same "
@@ -102,13 +103,13 @@ def local_bridges(
         if bridge in spanning:
             why = f"it spans hosts on {hosts_text(facts, spanning[bridge])}"
         elif projects := [project for project in _divided_projects(members) if project in spread]:
-            why = f"different services of the Compose project {listed(projects)} use it there"
+            why = f"different services of the Compose project {abridged_set(projects)} use it there"
         else:
             continue
         hosts = hosts_text(facts, (peer for peer, _ in members))
         result = (
             f"the Docker network {bridge} is a local bridge on {hosts}, although {why}: "
-            f"{listed(record.name for _, record in members)} cannot reach other hosts on it"
+            f"{abridged_set(record.name for _, record in members)} cannot reach other hosts on it"
         )
         yield warning(Problem.NETWORK_LOCAL, "containers", result, _bridge_advice(bridge, members), subject=bridge)
 

@@ -16,11 +16,12 @@ from dataclasses import replace
 from core.containers.declared import project_records
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
+from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-from core.views.container_findings import hosts_text, listed, nickname
+from core.views.container_findings import hosts_text, nickname
 from core.views.containers import COMPLETED, THIS_HOST, host_states, routed_states, waiting_holders
 from core.views.projects import inferred
 from core.views.projects.causes import ordered_causes, replica_cause, restatements
@@ -196,7 +197,7 @@ class _Judge:
             yield Cause(_docker_down_text(facts, hosts), "", services_on(hosts), keys)
         lost = [PeerName(host) for service in failing for host in service.hosts if host in states]
         if lost := [peer for peer in lost if not is_reached(states, peer)]:
-            text = f"{hosts_text(facts, lost)}, the host of {listed(services_on(lost))}, is unreachable"
+            text = f"{hosts_text(facts, lost)}, the host of {abridged_set(services_on(lost))}, is unreachable"
             yield Cause(text, "", services_on(lost), tuple((Problem.PEER_UNREACHABLE, peer, "") for peer in lost))
         if failing and self._is_stopped:
             yield Cause("it has been stopped on all hosts", "", tuple(service.name for service in failing))

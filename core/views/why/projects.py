@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY
+from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.types import PeerName
-from core.views.container_findings import listed
 from core.views.problem_list import all_problems
 from core.views.projects.types import Cause, ComposeProject, Projects
 from core.views.projects.view import problems_by_project, project_view
@@ -30,7 +30,7 @@ def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tup
     if any(item.project for item in containers):
         projects, problems = _assess(evidence)
         for service in (service for service in projects.services if service.name == what and service.missing_on):
-            hosts = listed(map(evidence.of, service.missing_on))
+            hosts = abridged_set(map(evidence.of, service.missing_on))
             steps = _advised({problem.result: problem.advice for problem in problems[service.project]})
             yield "container", f"{what} of the Compose project {service.project} is missing on {hosts}", steps
         if members := [item for item in containers if item.project == what]:
@@ -40,7 +40,9 @@ def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tup
                 headline, steps = verdict or f"{headline}; no problem was found", (*findings, *steps)
             yield "project", headline, steps
     if members := [item for item in containers if what in (*item.docker_networks, *item.bridges)]:
-        subnets = listed(str(cidr.subnet) for it in members for cidr, name in it.interfaces.items() if name == what)
+        subnets = abridged_set(
+            str(cidr.subnet) for it in members for cidr, name in it.interfaces.items() if name == what
+        )
         yield "network", *_with_members(evidence, f"the network {what}" + (subnets and f" ({subnets})"), members)
 
 
@@ -115,12 +117,12 @@ def _advised(findings: Mapping[str, str]) -> tuple[Step, ...]:
 
 def _coverage(evidence: Evidence, project: ComposeProject, dependencies: Dependencies) -> tuple[Step, ...]:
     """Return what can still be wrong with a project that runs, each with the command that shows it."""
-    hosts = listed(evidence.of(replica.peer) for service in project.services for replica in service.replicas)
+    hosts = abridged_set(evidence.of(replica.peer) for service in project.services for replica in service.replicas)
     checked, connections = "the state of its containers", "single ports, and connections without 'depends_on'"
-    if followed := listed((*dependencies.clear, *dependencies.blocked)):
+    if followed := abridged_set((*dependencies.clear, *dependencies.blocked)):
         checked += f", and the networks and policies from {followed}"
     if dependencies.unchecked:
-        connections += f" or from {listed(dependencies.unchecked)}"
+        connections += f" or from {abridged_set(dependencies.unchecked)}"
     texts = (
         f"checked: {checked}",
         f"not checked: firewalls; run 'weave doctor' on {hosts}, and on any host that exports one of its ports",
@@ -136,7 +138,7 @@ def _with_members(evidence: Evidence, subject: str, members: Sequence[KnownConta
         members, key=lambda it: (bool(it.interfaces) and shown_state(evidence, it.peer, it.record) == READY, it.name)
     )
     steps = tuple(Step(_summary(evidence, item), is_main=True) for item in problems_first)
-    return f"{subject} has containers on {listed(evidence.of(item.peer) for item in members)}", steps
+    return f"{subject} has containers on {abridged_set(evidence.of(item.peer) for item in members)}", steps
 
 
 def _summary(evidence: Evidence, item: KnownContainer) -> str:

@@ -12,6 +12,8 @@ from __future__ import annotations
 import re
 from xml.sax.saxutils import escape, quoteattr
 
+from core.formats.lists import first_items
+
 TITLE_LINES_MAX = 8
 """Maximum lines of a tooltip."""
 TITLE_LINE_SIZE_MAX = 140
@@ -52,7 +54,7 @@ def titled(content: str, *lines: str, **attributes: Value) -> str:
     """Return a group with a tooltip."""
     shown = [line if len(line) <= TITLE_LINE_SIZE_MAX else line[: TITLE_LINE_SIZE_MAX - 1] + "…" for line in lines]
     if len(shown) > TITLE_LINES_MAX:
-        shown[TITLE_LINES_MAX - 1 :] = [f"… and {len(shown) - TITLE_LINES_MAX + 1} more"]
+        shown = first_items(shown, TITLE_LINES_MAX - 1, "… and {} more")
     return tag("g", tag("title", escaped("\n".join(shown))) + content, **attributes)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sim import actions
-from sim.action import FORMER_NAMES, action_name, listed, step_name
+from sim.action import FORMER_NAMES, action_name, names_text, step_name
 
 
 def test_renamed_action_keeps_its_key_in_reports_and_an_alias() -> None:
@@ -15,5 +15,5 @@ def test_renamed_action_keeps_its_key_in_reports_and_an_alias() -> None:
 
 
 def test_list_is_abbreviated_only_beyond_three_names() -> None:
-    assert listed(("a", "b", "c")) == "a, b, c"
-    assert listed(("a", "b", "c", "d")) == "a, b and 2 more"
+    assert names_text(("a", "b", "c")) == "a, b, c"
+    assert names_text(("a", "b", "c", "d")) == "a, b and 2 more"
