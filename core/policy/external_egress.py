@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.config import Config
 from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS, EgressRule, EgressRules, SetId
 from core.ordered_set import OrderedSet
 from core.policy.compiler import UNKNOWN_IDENTITY, Tables
@@ -17,6 +18,11 @@ from core.policy.verdicts import Verdict
 from core.types import Subnet
 
 EVERYWHERE = ("0.0.0.0/0", "::/0")
+
+
+def internal_ranges(config: Config) -> tuple[Subnet, ...]:
+    """Return the destinations to which these rules do not apply. Compose networks are not among them."""
+    return () if config.universe is None else config.universe.parts
 
 
 def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:

@@ -12,6 +12,7 @@ import pytest
 from tests.docker.versions.docker_pair import address_of
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.policy_lab import API, ELSEWHERE, HOSTS, PORT, PolicyLab, network_policy, policy_lab
+from tests.docker.versions.why.attached import overlay_addresses
 from tests.docker.versions.why.neighbours import compose_labels
 from tests.docker.versions.why.placements import OURS
 from tests.support.docker_host import eventually
@@ -75,6 +76,51 @@ def test_a_blocked_export_admits_only_the_clients_that_its_policy_names(lab: Pol
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3000, source=office))
     assert lab.is_denied(lab.outside, HOSTS[0], 3000, source=stranger)
     eventually_contains(lambda: host("weave", "policy", "drops", "grafana"), stranger)
+
+
+def test_a_client_with_an_egress_policy_reaches_the_endpoint_of_its_hosts_export(lab: PolicyLab) -> None:
+    host, names = lab.hosts[0], ("default-till-1", "default-stock-1")
+    host("docker", "network", "create", *OURS, "warehouse")
+    client, _ = (lab.run(host, name, "--net=warehouse", f"-lapp={name}", *compose_labels(name)) for name in names)
+    before = overlay_addresses(host).get("", [])
+    host("weave", "service", "export", "stock", "3100", f"--to={names[1]}:{PORT}", "--network=warehouse")
+    eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3100))
+    (gateway,) = set(overlay_addresses(host)[""]) - set(before)
+    server = address_of(host, names[1], "warehouse")
+    peers = [{"podSelector": {"matchLabels": {"app": names[1]}}}]
+
+    lab.enforce(network_policy("till", {"app": names[0]}, egress=[{"to": peers}]))
+    answer = host("weave", "why", names[0], f"{gateway}:3100")
+    assert lab.is_denied(client, gateway, 3100)
+    assert answer.startswith("denied")
+    assert "connect to it directly, or allow it with an ipBlock" in answer
+    assert lab.reaches(client, server)
+
+    lab.enforce(network_policy("till", {"app": names[0]}, egress=[{"to": [{"ipBlock": {"cidr": f"{server}/32"}}]}]))
+    assert lab.reaches(client, gateway, 3100)
+    assert host("weave", "why", names[0], f"{gateway}:3100").startswith("allowed")
+
+
+def test_a_rule_for_the_underlay_address_admits_a_host_that_gets_a_narrower_subnet(lab: PolicyLab) -> None:
+    """The manual recommends that address. The second export changes the one from which the first forwards."""
+    near, far = lab.hosts
+    lab.run(far, "outer", "-eWEAVE_CIDR=ip:10.40.7.9/12", "-lapp=outer", is_proxied=True)
+    lab.run(far, "inner", "-eWEAVE_CIDR=ip:10.40.7.10/24", is_proxied=True)
+    near("weave", "service", "export", "outer", "3200", f"--to=10.40.7.9:{PORT}")
+    eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3200))
+    former = overlay_addresses(near)[""]
+
+    def admit(addresses: list[str]) -> None:
+        blocks = [{"ipBlock": {"cidr": f"{address}/32"}} for address in addresses]
+        lab.enforce(network_policy("outer", {"app": "outer"}, ingress=[{"from": blocks}]))
+
+    admit([HOSTS[0]])
+    assert lab.reaches(lab.outside, HOSTS[0], 3200)
+    near("weave", "service", "export", "inner", "3201", f"--to=10.40.7.10:{PORT}")
+    eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3201))
+    eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3200))
+    admit(former)
+    assert lab.is_denied(lab.outside, HOSTS[0], 3200)
 
 
 def test_a_neighbour_on_the_gateway_bridge_is_unreachable(lab: PolicyLab) -> None:

@@ -212,6 +212,23 @@ def test_egress_rules_apply_to_the_endpoint_of_an_export_on_the_clients_own_host
     assert (text.partition(":")[0], "egress of default/pod" in text) == (verdict, True), text
 
 
+@pytest.mark.parametrize(
+    ("is_in_range", "peer", "verdict"),
+    [
+        (True, {"podSelector": {}}, "allowed"),
+        (False, {"podSelector": {}}, "denied"),
+        (False, {"ipBlock": {"cidr": "10.62.104.0/22"}}, "allowed"),
+    ],
+)
+def test_the_clients_own_host_takes_an_endpoint_outside_the_ip_range_for_external(
+    is_in_range: bool, peer: dict[str, object], verdict: str
+) -> None:
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{}], "egress": [{"to": [peer]}]}))
+    server = host.attach("server", addresses=() if is_in_range else ("10.62.104.7/22",))
+    text = explain_export(host, "pod", (address_of(server), 80))
+    assert (text.partition(":")[0], "connect to it directly" in text) == (verdict, verdict == "denied"), text
+
+
 @pytest.mark.parametrize("client", [LAN, "pod"])
 def test_export_forwards_only_to_endpoints_of_the_clients_family(client: str) -> None:
     host = host_with(policy("all", {"podSelector": {}, "ingress": [{"ports": [{"port": 81}]}]}))
