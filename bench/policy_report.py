@@ -8,6 +8,7 @@ for every 30, in 100 namespaces. Each container publishes a port, and depends on
 
 from __future__ import annotations
 
+import gc
 import json
 import random
 import sys
@@ -16,6 +17,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 
+from adapters.agent.__main__ import COLLECT_AFTER
 from bench.made_up_network import UNIVERSE, MadeUpNetwork
 from bench.size import sized
 from core.config import Config, Recovered
@@ -41,6 +43,8 @@ AGENT, NOW = PeerName("02:00:00:00:00:01"), Instant(0, 0)
 
 def main() -> None:
     """Print the slowest round of each view."""
+    # The report runs in the agent, so it is measured with the agent's setting of the garbage collector.
+    gc.set_threshold(COLLECT_AFTER)
     containers = int(sys.argv[1]) if sys.argv[1:] else CONTAINERS
     snapshot, target_s = _snapshot(containers), 1.5 if containers <= 3_000 else 3
     tables = snapshot.policy.tables
