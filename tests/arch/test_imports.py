@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.arch.house_rules import PACKAGES, PURE, problems_of
+from tests.arch.house_rules import FEATURE_PROBES, PACKAGES, PURE, problems_of
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted(
@@ -180,6 +180,12 @@ def test_an_entry_point_imports_only_the_standard_library_at_module_level() -> N
 def test_import_of_a_test_file_is_reported(source: str) -> None:
     assert problems_of("tests/unit/test_x.py", source)
     assert problems_of("tests/unit/test_x.py", source.replace("test_y", "helpers")) == []
+
+
+@pytest.mark.parametrize("source", ["from datapath.checks import kernel_features", "import tests.support.labs"])
+def test_feature_probes_import_nothing_from_the_project(source: str) -> None:
+    assert FEATURE_PROBES in FILES
+    assert problems_of(FEATURE_PROBES, source)
 
 
 def test_violation_message_includes_the_file_and_line() -> None:

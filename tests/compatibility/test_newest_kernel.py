@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from datapath.bpf import elf, syscall
+from datapath.bpf import elf
 from tests.kernel.bpf import verifier_steps_in_guest
 from tests.kernel.bpf.verifier_steps import BUDGET
 from tests.support import debian_root, guest
 from tests.support.download_cache import UnavailableError
+from tests.support.feature_probes import kernel_version
 
 UNTESTED = "NOTHING IS TESTED WITH THE NEWEST KERNEL"
 WHY_NOT = debian_root.why_none() or ("" if os.uname().machine == "x86_64" else "the guest is for x86-64 only")
@@ -29,6 +30,6 @@ def test_every_ebpf_program_leaves_the_verifier_a_margin(tmp_path: Path) -> None
         pytest.skip(f"{UNTESTED}: {error}")
     print(guest.run(Path(verifier_steps_in_guest.__file__), tmp_path, linux=linux))
     results = json.loads((tmp_path / "seen.json").read_text())
-    assert not syscall.is_release_before(results["kernel"], (6, 18))
+    assert kernel_version(results["kernel"]) >= (6, 18)
     assert list(results["programs"]) == [spec.name for spec in elf.read().programs]
     assert {name: steps for name, steps in results["programs"].items() if steps >= BUDGET} == {}

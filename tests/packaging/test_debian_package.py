@@ -18,6 +18,7 @@ from tests.support import debian_root
 from tests.support import download_cache as cache
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
+from tests.support.feature_probes import can_reach_python_package_index
 from tests.support.root_host import PRODUCT, RootHost
 
 WHY_NOT = debian_root.why_none()
@@ -49,6 +50,8 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
         try:
             debian_package.fill(tree, cache.folder() / "wheels", native())
         except subprocess.CalledProcessError as error:
+            if can_reach_python_package_index():
+                raise
             pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
     first = debian_package.pack(tree, version, directory, native(), level=1)
     module = tree / debian_package.SITE / "core" / "version.py"

@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from adapters.shared.wal_index import convert_index
-from datapath.bpf.syscall import is_release_before
 from tests.kernel.edge_world import World
+from tests.support.feature_probes import kernel_version
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
@@ -76,7 +76,7 @@ def without_copy_on_write(disk: Path) -> list[str]:
     return sorted(Path(path).name for attributes, path in map(str.split, lines) if "C" in attributes)
 
 
-@pytest.mark.skipif(is_release_before(os.uname().release, (6, 17)), reason="older kernels need space in any case")
+@pytest.mark.skipif(kernel_version() < (6, 17), reason="older kernels need space in any case")
 @pytest.mark.parametrize("has_old_indexes", [False, True], ids=["new directory", "left by an earlier release"])
 def test_agent_survives_a_full_disk(world: World, disk: Path, has_old_indexes: bool) -> None:
     assert add_name(world, 1)

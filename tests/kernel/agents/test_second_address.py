@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from datapath.bpf.syscall import is_release_before
 from tests.kernel.agents.transport_lab import address, connection_line, pair, reaches, running_lab, wait_for_transport
 from tests.kernel.packets_each_ms import Pings
+from tests.support.feature_probes import kernel_version
 from tests.support.labs import HostTable
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
 pytestmark = [
     NEEDS_PRIVILEGES,
-    pytest.mark.skipif(is_release_before(os.uname().release, (5, 19)), reason="eBPF cannot set the source address"),
+    pytest.mark.skipif(kernel_version() < (5, 19), reason="eBPF cannot set the source address"),
 ]
 FLOATING = "192.0.2.7"
 

@@ -14,7 +14,6 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from core.mesh.forwarding.forwarding_state import NOWHERE
-from datapath.checks.kernel_features import has_esp_ipv6
 from datapath.netns import run_in
 from tests.kernel.agents.spoofed_frames import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet
 from tests.kernel.agents.transport_lab import (
@@ -33,6 +32,7 @@ from tests.kernel.agents.transport_lab import (
     wait_for_transport,
 )
 from tests.kernel.packets_each_ms import Pings
+from tests.support.feature_probes import has_esp, nftables_can_match_ipsec
 from tests.support.labs import HostTable, consensus
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
@@ -132,8 +132,9 @@ def test_sleeve_carries_large_packets_over_an_ipv6_path_with_a_low_mtu(line: Lab
 
 def test_password_enables_encryption_on_an_ipv6_underlay() -> None:
     a, b = HostTable(peers=[], setup=SETUP_A), HostTable(peers=[], launch=["fd00:6783::a"], setup=SETUP_B)
+    kernel_can_encrypt = has_esp(4) and has_esp(6) and nftables_can_match_ipsec()
     with running_lab(pair("--password wfvAwt7sj", A=a, B=b)) as lab:
-        wait_for_transport(lab, "fastdp" if has_esp_ipv6() else "sleeve")
+        wait_for_transport(lab, "fastdp" if kernel_can_encrypt else "sleeve")
         assert "encrypted=true" in connection_line(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "10000")
 

@@ -7,16 +7,16 @@ import shlex
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
+from tests.support.feature_probes import has_br_netfilter
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(not shutil.which("iptables-nft"), reason="iptables is not installed"),
-    pytest.mark.skipif(not Path("/proc/sys/net/bridge").exists(), reason="br_netfilter is not loaded"),
+    pytest.mark.skipif(not has_br_netfilter(), reason="br_netfilter is not loaded"),
 ]
 CHECK = "from datapath.checks.bridged_guests import *; print(*(item.advice for item in guest_findings('weave')))"
 HOST = """

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from core.health.diagnostic import ERROR, INFO, OK, WARNING, Finding
-from datapath.firewall import iptables_accept
 from tests.kernel.agents import firewalld
 from tests.kernel.checks.firewalled_host import EXPORTED_PORT, FirewalledHost
 from tests.kernel.checks.rulesets import QUICK, ROWS, Row
 from tests.support.download_cache import UnavailableError
+from tests.support.feature_probes import BRIDGE_NF_CALL_IPTABLES, has_br_netfilter
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [
@@ -121,12 +121,12 @@ def test_unreadable_rules_are_a_warning(
     compare(host, Row("-? -? -? +" if backend == "nft" else "-? -? -? +?", WARNING, ""))
 
 
-@pytest.mark.skipif(not iptables_accept.BRIDGE_FILTERS[4].exists(), reason="br_netfilter is not loaded")
+@pytest.mark.skipif(not has_br_netfilter(), reason="br_netfilter is not loaded")
 def test_rule_for_broadcasts_is_missed_only_while_the_bridge_exists(host: FirewalledHost) -> None:
     def warnings() -> str:
         return " ".join(item.result for item in host.findings(knows_peer=True) if item.verdict != OK)
 
-    host.run(f"echo 1 >{iptables_accept.BRIDGE_FILTERS[4]}; iptables-nft -P FORWARD DROP")
+    host.run(f"echo 1 >{BRIDGE_NF_CALL_IPTABLES}; iptables-nft -P FORWARD DROP")
     assert "blocks broadcast and multicast" in warnings()
     host.run("ip link del weave")
     assert warnings() == ""

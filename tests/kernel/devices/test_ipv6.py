@@ -8,9 +8,10 @@ import pytest
 
 from datapath.devices import ipv6
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.feature_probes import has_ipv6
 from tests.support.marks import NEEDS_PRIVILEGES
 
-pytestmark = [NEEDS_PRIVILEGES, pytest.mark.skipif(not ipv6.SETTINGS.exists(), reason="this kernel has no IPv6")]
+pytestmark = [NEEDS_PRIVILEGES, pytest.mark.skipif(not has_ipv6(), reason="this kernel has no IPv6")]
 
 
 @in_new_namespace

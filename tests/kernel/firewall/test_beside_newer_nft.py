@@ -35,6 +35,7 @@ from datapath.port_hold import PortHold
 from tests.kernel.datapath_world import Namespace, ip
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
+from tests.support.feature_probes import has_nftables_family
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import ROOT
 
@@ -90,9 +91,7 @@ def newer(host: Namespace, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], s
 @pytest.mark.parametrize("table", WRITERS)
 def test_table_is_written_and_removed(host: Namespace, newer: Callable[[str], str], table: str) -> None:
     family, name = table.split()
-    if not host.run(
-        lambda: nftables.is_supported(f"table {family} trial {{ chain c {{ type filter hook input priority 0; }}; }}")
-    ):
+    if not has_nftables_family(family):
         pytest.skip(f"this kernel lacks the nftables family {family}")
     host.run(lambda: WRITERS[table](host.path))
     assert " hook " in newer(f"list table {table}")

@@ -10,6 +10,7 @@ import pytest
 from core.defaults import DNS_SERVER_HOST_PORT
 from datapath.firewall import dns_redirect
 from tests.kernel.new_namespace import in_new_namespace, run
+from tests.support.feature_probes import nftables_can_rewrite_packets
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S
 
@@ -33,10 +34,11 @@ def responding_port(address: str) -> int:
 
 @in_new_namespace
 def test_only_our_addresses_are_redirected_and_a_flushed_table_is_restored() -> None:
+    if not nftables_can_rewrite_packets():
+        pytest.skip("this kernel's nftables cannot rewrite ports")
     run("ip link set lo up")
     table = dns_redirect.RedirectTable()
-    if not table.is_supported():
-        pytest.skip("this kernel's nftables cannot rewrite ports")
+    assert table.is_supported(), table.alarm()
     for _ in range(2):
         table.ensure((OURS,), "docker0", "")
         assert (responding_port(OURS), responding_port(OTHER)) == (DNS_SERVER_HOST_PORT, 53)

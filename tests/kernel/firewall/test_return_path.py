@@ -21,6 +21,7 @@ from datapath.netns import run_in
 from tests.kernel.datapath_world import Namespace, sh
 from tests.kernel.policy_world import gets_response
 from tests.kernel.services_world import GATEWAY, World, exchange
+from tests.support.feature_probes import NEW_USER_NAMESPACE, has_user_namespaces, nftables_can_rewrite_packets
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_14_0, released_weave
 
@@ -340,15 +341,16 @@ def test_further_udp_ports_need_one_rule_each_and_no_further_requests(export: Ex
 
 @pytest.mark.quick
 def test_tcp_has_a_path_in_a_user_namespace_and_the_message_for_udp_names_the_limit() -> None:
+    if not has_user_namespaces():
+        pytest.skip("this machine allows no user namespaces")
     setup = f"ip link add ethwe up type veth; ip link set veth0 up; ip addr add {SERVER}/12 dev ethwe; echo; cat"
-    command = ("unshare", "--map-root-user", "--net", "sh", "-ec", setup)
+    command = (*NEW_USER_NAMESPACE, "sh", "-ec", setup)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
-        if not container.stdout.readline():
-            pytest.skip("this machine allows no user namespaces")
+        assert container.stdout.readline()
         tcp = ReturnPath(f"/proc/{container.pid}/ns/net", "web 1", f"{SERVER}/12", "02:00:00:00:00:07", GATEWAY)
         for_tcp, for_udp = return_path.ensure(tcp.netns, (tcp, replace(tcp, udp_port=PORT)))
         assert for_tcp.why == ""
-        if not for_udp.why:
+        if nftables_can_rewrite_packets(in_user_namespace=True):
             pytest.skip("this kernel lets a user namespace rewrite packets")
         assert "--userns=host" in for_udp.why
         assert f"meta mark set {MARK}" in sh("nsenter", f"--net={tcp.netns}", "nft", "list", "ruleset")

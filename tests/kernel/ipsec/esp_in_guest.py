@@ -26,6 +26,7 @@ from datapath.firewall.nftables_cache import NftablesCache
 from datapath.ipsec.error_counters import esp_errors
 from tests.kernel.datapath_world import PORT, Host, ipv6_underlay, pair
 from tests.kernel.ipsec.wire import SO_RCVBUFFORCE, Frame, Sniffer, inject
+from tests.support.feature_probes import nftables_can_match_ipsec
 
 SESSION, SECRET = "0123456789abcdef", bytes(range(32))
 MARKER = b"nobody but the other end may read this"
@@ -405,7 +406,7 @@ def observe_removal(world: World, results: dict[str, Any]) -> None:
 
 def main() -> None:
     out = Path(sys.argv[1])
-    has_firewall = overlay_firewall.can_match_esp(PORT)
+    has_firewall = nftables_can_match_ipsec()
     if not has_firewall:
         FirewallStub()
     results: dict[str, Any] = {

@@ -20,11 +20,11 @@ import sys
 import time
 from pathlib import Path
 
-from datapath.firewall import overlay_firewall
-from tests.kernel.datapath_world import PORT, Host, sh
+from tests.kernel.datapath_world import Host, sh
 from tests.kernel.ipsec.esp_in_guest import TARGET, FirewallStub, World, log, objects_for_epoch
 from tests.kernel.ipsec.wire import ETHERNET, IPV4, Sniffer
 from tests.support import guest_modules
+from tests.support.feature_probes import nftables_can_match_ipsec
 
 SOURCE = "10.32.0.1"
 PAYLOADS = (b"1st." * 25, b"2nd." * 25)
@@ -91,7 +91,7 @@ class Link:
 
 
 def main() -> None:
-    has_firewall = overlay_firewall.can_match_esp(PORT)
+    has_firewall = nftables_can_match_ipsec()
     if not has_firewall:
         FirewallStub()
     world = World()

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import re
 import socket
 import subprocess
 
 import pytest
 
-from datapath.bpf import syscall, tc_filters
+from datapath.bpf import tc_filters
 from datapath.devices import bandwidth_limits, host_addresses, ipv6
 from datapath.netlink import changes, interfaces
 from tests.kernel.new_namespace import ETH0, in_new_namespace, run, show
+from tests.support.feature_probes import kernel_version
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -34,7 +34,7 @@ def test_links_get_their_attributes() -> None:
     assert (links["a"]["mtu"], links["a"]["inet6_addr_gen_mode"]) == (1400, "none")
     assert (links["b"]["address"], links["b"]["mtu"]) == ("02:00:00:00:00:0b", 1400)
     # Old kernels overwrite the peer's GSO limit with that of the first end.
-    assert links["b"]["gso_max_size"] == 50_000 or syscall.is_release_before(os.uname().release, (6, 1))
+    assert links["b"]["gso_max_size"] == 50_000 or kernel_version() < (6, 1)
     assert [links["eth0"][key] for key in ("master", "ifalias", "txqlen")] == ["br0", "x" * 254, 77]
     assert links["eth0"]["linkinfo"]["info_slave_data"]["state"] == "listening"
     assert "02:00:00:00:00:07 sticky master br0 static" in run("bridge fdb show dev eth0")

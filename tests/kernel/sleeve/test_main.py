@@ -5,8 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
+from datapath.sleeve.__main__ import NICENESS
 from tests.kernel.sleeve.worker_world import TAP, SleeveHost
+from tests.support.feature_probes import has_autogroups
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -29,5 +30,5 @@ def test_cpu_priority_is_raised_for_the_sleeve_process_but_not_the_agent(
     assert os.getpriority(os.PRIO_PROCESS, pid) == NICENESS
     assert os.getpriority(os.PRIO_PROCESS, 0) > NICENESS
     assert os.getsid(pid) == pid
-    if AUTOGROUP.exists():
+    if has_autogroups():
         assert Path(f"/proc/{pid}/autogroup").read_text().split()[-1] == str(NICENESS)

@@ -14,6 +14,7 @@ import pytest
 from adapters.shared import host_network, sock_diag
 from adapters.shared.host_network import ipv4_of, listening_on, listening_sockets, mtu_of
 from adapters.shared.sock_diag import ListeningSocket
+from tests.support.feature_probes import has_udp_diag
 from tests.support.waiting import eventually_equal
 
 
@@ -30,9 +31,7 @@ def source(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_
         # No kernel has a module for this experimental protocol, so it responds as it does without `udp_diag`.
         monkeypatch.setattr(host_network, "PROTOCOLS", {"tcp": 253, "udp": 253})
     else:
-        try:
-            list(sock_diag.sockets_on(socket.IPPROTO_UDP, host_network.STATES["udp"], (1,)))
-        except FileNotFoundError:
+        if not has_udp_diag():
             pytest.skip("this kernel has no udp_diag")
         monkeypatch.setattr(host_network, "SOCKETS", tmp_path)
     yield

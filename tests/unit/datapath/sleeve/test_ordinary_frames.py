@@ -25,12 +25,14 @@ from tests.unit.datapath.sleeve.tcp_packets import ACK, CWR, ECE, FIN, PSH, Pack
 SOURCE_DIR = ordinary_frames.NATIVE_DIRECTORY
 UDP_GRO = 104
 CIPHERS = (aead.AEGIS, aead.CHACHA, aead.PLAIN)
+MACHINES = ("x86_64", "aarch64")
 
 
 @pytest.fixture(params=CIPHERS, ids=["aegis", "chacha", "plain"])
 def ends(request: pytest.FixtureRequest) -> Iterator[tuple[End, End]]:
-    if ordinary_frames.load() is None:
+    if platform.machine() not in MACHINES:
         pytest.skip(f"there is no compiled code for {platform.machine()}")
+    assert ordinary_frames.load() is not None
     sender, receiver = connected_ends(request.param)
     yield sender, receiver
     sender.close()
@@ -277,7 +279,7 @@ def test_authenticated_but_malformed_datagrams_do_not_crash_the_receiver(ends: t
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("machine", ["x86_64", "aarch64"])
+@pytest.mark.parametrize("machine", MACHINES)
 def test_committed_library_is_reproducible_from_its_source(machine: str, tmp_path: Path) -> None:
     if shutil.which(f"{machine}-linux-gnu-gcc") is None:
         pytest.skip(f"there is no compiler for {machine}")

@@ -12,11 +12,12 @@ import pytest
 from adapters.agent.storage import history as history_module
 from adapters.agent.storage.history_reader import HistoryError, past
 from adapters.agent.storage.journal import Journal
-from adapters.agent.storage.sqlite_tables import STRICT_SINCE, with_strict
+from adapters.agent.storage.sqlite_tables import with_strict
 from core.effects import Persist
 from core.types import Instant, Ticket
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.support.feature_probes import sqlite_has_strict_tables
 from tests.unit.adapters.agent.storage.histories import MIB, OTHER, Host
 from tests.unit.adapters.agent.storage.journals import ME
 
@@ -212,7 +213,7 @@ def test_unwritable_history_is_reported_without_failing_the_journal(tmp_path: Pa
 def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> None:
     # Version 0.1.0 created STRICT tables.
     path = tmp_path / "history.db"
-    if sqlite3.sqlite_version_info < STRICT_SINCE:
+    if not sqlite_has_strict_tables():
         pytest.skip("this SQLite does not support STRICT tables")
     with sqlite3.connect(path) as database:
         for statement in history_module._SCHEMA:

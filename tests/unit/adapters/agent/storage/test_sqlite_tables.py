@@ -9,7 +9,8 @@ import pytest
 
 from adapters.agent.storage import sqlite_tables as tables
 from adapters.agent.storage.journal_file import _SCHEMA
-from adapters.agent.storage.sqlite_tables import STRICT_SINCE, ignore_strict, with_strict, without_strict
+from adapters.agent.storage.sqlite_tables import ignore_strict, with_strict, without_strict
+from tests.support.feature_probes import sqlite_has_strict_tables
 from tests.unit.adapters.agent.storage.journals import JournalHarness
 
 SCHEMA_0_1_0 = (
@@ -22,9 +23,7 @@ SCHEMA_0_1_0 = (
     "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
 )
 """The exact schema that version 0.1.0 requires."""
-requires_strict = pytest.mark.skipif(
-    sqlite3.sqlite_version_info < STRICT_SINCE, reason="this SQLite does not support STRICT tables"
-)
+requires_strict = pytest.mark.skipif(not sqlite_has_strict_tables(), reason="this SQLite lacks STRICT tables")
 
 
 def statements(path: Path) -> list[str]:
