@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import socket
 import subprocess
@@ -15,7 +16,7 @@ import pytest
 
 from core.kernel.nat_objects import Listener
 from core.services.health_checks import ReturnPath
-from datapath.firewall import return_path, return_path_table
+from datapath.firewall import nftables, return_path, return_path_table
 from datapath.netlink import client as netlink_client
 from datapath.netns import run_in
 from tests.kernel.datapath_world import Namespace, sh
@@ -337,6 +338,23 @@ def test_further_udp_ports_need_one_rule_each_and_no_further_requests(export: Ex
         requests.append(netlink.call_count)
         assert export.run("ip rule").count("sport") == count
     assert requests[0] == requests[1] > 0
+
+
+@pytest.mark.quick
+def test_table_for_tcp_only_does_not_satisfy_a_udp_path(export: Export) -> None:
+    define_table = nftables.define_table
+
+    def forbid_rewriting(family: str, table: str, script: str) -> None:
+        if "ip saddr set" in script:
+            raise OSError(errno.EPERM, "Operation not permitted")
+        define_table(family, table, script)
+
+    with patch.object(nftables, "define_table", forbid_rewriting):
+        assert export.ensure(replace(export.path, udp_port=0)) == [""]
+        [why] = export.ensure()
+    assert "--userns=host" in why
+    assert export.ensure() == [""]
+    assert export.works()
 
 
 @pytest.mark.quick
