@@ -101,7 +101,7 @@ def _install(specs: tuple[str, ...], *options: str | Path, python: str | Path = 
     try:
         cache.run(*pip, *options, *specs, what=WHAT)
     except cache.UnavailableError as error:
-        if re.search("from versions: (?!none)", str(error)):
-            # Other versions are available, so this is not a network or registry failure.
+        if re.search("from versions: (?!none)|ResolutionImpossible", str(error)):
+            # Other versions are available, or the requirements conflict, so this is not a network or registry failure.
             raise LookupError(f"pyproject.toml admits what cannot be installed: {error}") from error
         raise
