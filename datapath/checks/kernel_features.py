@@ -66,11 +66,6 @@ def has_ipv6() -> bool:
     return os.path.exists(IPV6_FILE)
 
 
-def has_esp() -> bool:
-    """Return whether this kernel can encrypt VXLAN."""
-    return not why_no_esp()
-
-
 def has_esp_ipv6() -> bool:
     """Return whether a kernel that can encrypt VXLAN can do so by IPv6, too (CONFIG_INET6_ESP)."""
     try:
