@@ -11,7 +11,7 @@ import os
 import sys
 import time
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -61,7 +61,7 @@ def main(argv: Sequence[str]) -> int:
     except SystemExit as end:
         return 1 if end.code else 0
     try:
-        # `_load` prints these warnings, with the name of the file.
+        # `_print_warnings` prints these warnings, with the name of the file.
         with warnings.catch_warnings(action="ignore", category=ScenarioWarning):
             status: int = args.action(args)
     except (Failure, LedgerError, EngineError) as error:
@@ -153,7 +153,9 @@ def _replay(args: argparse.Namespace) -> int:
     if args.trace:
         run.world.trace.listener = _print_safely
     if until_ms is None:
-        return _print_report(scenario, run.play(), is_traced=args.trace)
+        report = run.play()
+        _print_warnings(path, report.warnings)
+        return _print_report(scenario, report, is_traced=args.trace)
     try:
         run.until(until_ms)
     except Violation as violation:
@@ -170,6 +172,7 @@ def _timeline(args: argparse.Namespace) -> int:
     try:
         scenario = _seed_or_file(argument)
         timeline = show(scenario, profile=args.profile, from_s=args.begin, until_s=args.until)
+        _print_warnings(argument, timeline.story.report.warnings)
         for path, output_format in ((args.html, "html"), (args.svg, "svg")):
             if path is not None:
                 path.write_text(getattr(timeline, output_format), encoding="utf-8")
@@ -212,6 +215,11 @@ def _print_report(scenario: Scenario, report: Report, *, is_traced: bool) -> int
         )
     _print_safely(str(report))
     return 1 if report.violation else 0
+
+
+def _print_warnings(file: Path | str, texts: Iterable[str]) -> None:
+    for text in texts:
+        print(f"weave sim: warning: {file}: {text}", file=sys.stderr)
 
 
 def _mark_reached(mark: str, scenario: Scenario) -> str:
@@ -287,8 +295,7 @@ def _load(path: Path) -> Scenario:
         raise Failure(f"{path} is neither a scenario nor a recording: invalid text at byte {error.start}") from error
     except ScenarioError as error:
         raise Failure(f"{path}: {error}") from error
-    for mistake in expectation_mistakes(scenario):
-        print(f"weave sim: warning: {path}: {mistake}", file=sys.stderr)
+    _print_warnings(path, expectation_mistakes(scenario))
     return scenario
 
 

@@ -52,7 +52,7 @@ Containers = dict[HostIndex | None, dict[str, None]]
 
 
 class ScenarioWarning(UserWarning):
-    """A scenario from a file or a report has an expectation that tests nothing."""
+    """A scenario has an expectation that tests nothing, or less than it seems to."""
 
 
 def check_intent(scenario: Scenario, *, has_generated_steps: bool) -> None:

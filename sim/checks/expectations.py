@@ -7,6 +7,7 @@ Each assertion requires or forbids a text in a host's status, DNS records, earli
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 from core.ipam.address_range import amount
 from core.ipam.status import IpamStatus
@@ -25,19 +26,40 @@ from sim.world.packets import EVERYBODY, Plug
 
 ICMP = (1, 0)
 """The protocol and port of a ping."""
+SINGLE_VALUE_PARTS = ("reaches", "terminations")
+"""Their lines end with a name or a number. A longer one, such as `web -> db2` for `web -> db`, is another value."""
 
 
-def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
-    """Check an expectation on each of its hosts. Raises: Violation."""
+def check_expectation(simulation: Simulation, expectation: Expectation) -> str:
+    """Check an expectation on each of its hosts. Return a warning if it may hold by mistake. Raises: Violation."""
+    warning = ""
     for index in expectation.hosts:
         host = simulation.world.hosts[index]
         lines = lines_of(simulation, host, expectation.part, port_suffix=expectation.port_suffix)
-        if not expectation.is_met_by((*lines, *(former for line in lines for former in former_wordings(line)))):
+        wordings = (*lines, *(former for line in lines for former in former_wordings(line)))
+        if not expectation.is_met_by(wordings):
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
             when = f"at {simulation.world.now_us // 1000} ms {host.name} {verb}"
             text = f"{when} {expectation.shows!r} among its {expectation.part}, and shows {shown}"
             raise Violation("; ".join((f"{EXPECTATION_LABEL}: {text}", *_still_waiting(simulation, host, expectation))))
+        warning = warning or _prefix_warning(host, expectation, wordings)
+    return warning
+
+
+def _prefix_warning(host: Host, expectation: Expectation, lines: Iterable[str]) -> str:
+    """Return a warning if a `never` pattern that holds matches the start of a line; otherwise an empty string."""
+    if not expectation.never or not expectation.shows or expectation.part in SINGLE_VALUE_PARTS:
+        return ""
+    widened = replace(expectation, shows=f"{expectation.shows}...")
+    for line in lines:
+        if not widened.is_met_by((line,)):
+            return (
+                f"{expectation.shows!r} with never=True holds only because a pattern must match a whole line: "
+                f"at {expectation.at_ms} ms {host.name} shows {line!r} among its {expectation.part}; "
+                f"write {widened.shows!r} to forbid that line too"
+            )
+    return ""
 
 
 def _still_waiting(simulation: Simulation, host: Host, expectation: Expectation) -> Iterable[str]:

@@ -19,7 +19,7 @@ from sim.report.picture.page import html_page
 from sim.report.recorder import record_run
 from sim.report.run_log import RunLog
 from sim.report.transcript import transcript
-from sim.run import MakeReplica, Report
+from sim.run import MakeReplica, Report, issue_warnings
 from sim.scenario import Scenario
 
 FRAME_HEIGHT = 700
@@ -80,5 +80,6 @@ def show(
         log = record_run(draw(source, profile), make, profile=profile)
     else:
         log = record_run(source.scenario if isinstance(source, Report) else source, make)
+    issue_warnings(log.report)
     until_us = None if until_s is None else round(until_s * 1_000_000)
     return Picture(log, from_us=round(from_s * 1_000_000), until_us=until_us)

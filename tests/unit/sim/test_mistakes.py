@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -82,10 +83,52 @@ def test_expectation_that_cannot_match_is_a_warning_in_a_file(
 ) -> None:
     path = tmp_path / "scenario.json"
     path.write_text(dump(replace(SCENARIO, expect=(Expectation(500, ("ann",), "connections", "bob", never=True),))))
-    with pytest.warns(ScenarioWarning, match="'bob' can never match"):
+    with pytest.warns(ScenarioWarning) as caught:
         assert not play(load(path.read_text())).violation
+    assert "'bob' can never match" in str(caught[0].message)
     assert cli.main(["replay", str(path)]) == 0
     assert capsys.readouterr().err.startswith(f"weave sim: warning: {path}: field 'expect[0].shows': 'bob' can never")
+
+
+def partitioned(pattern: str) -> Scenario:
+    """Return a scenario that forbids a problem while bob reports that ann is unreachable, and why."""
+    expectation = Expectation(99_000, ("bob",), "problems", pattern, never=True)
+    return replace(SCENARIO, until_ms=100_000, steps=(Step(2_000, Split(("bob",))),), expect=(expectation,))
+
+
+@pytest.mark.parametrize("run", [play, show])
+def test_never_pattern_that_matches_the_start_of_a_line_warns_the_script(run: Callable[[Scenario], object]) -> None:
+    advice = r"bob shows 'ann is unreachable.+ write 'ann is unreachable\.\.\.'"
+    with pytest.warns(ScenarioWarning, match=advice) as caught:
+        run(partitioned("ann is unreachable"))
+    assert [warning.filename for warning in caught] == [__file__]
+
+
+@pytest.mark.parametrize("verb", ["replay", "timeline"])
+def test_never_pattern_that_matches_the_start_of_a_line_is_a_warning_of_the_command(
+    verb: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = tmp_path / "scenario.json"
+    path.write_text(dump(partitioned("ann is unreachable")))
+    assert cli.main([verb, str(path)]) == 0
+    [warning] = capsys.readouterr().err.splitlines()
+    assert warning.startswith(f"weave sim: warning: {path}: field 'expect[0].shows': 'ann is unreachable' with never")
+
+
+def test_advice_for_a_never_pattern_makes_the_expectation_fail() -> None:
+    assert "must not show" in play(partitioned("ann is unreachable...")).violation
+
+
+def test_never_pattern_that_starts_no_line_or_only_another_name_is_no_warning() -> None:
+    steps = (WEB, Step(100, Attach("ann", "db2")), Step(900, Attach("ann", "db")))
+    expect = (
+        Expectation(800, ("ann",), "reaches", "web -> db2"),
+        Expectation(800, ("ann",), "reaches", "web -> db", never=True),
+        Expectation(800, ("ann",), "answers", "no attach web: ...", never=True),
+        Expectation(800, ("ann",), "answers", "", never=True),
+    )
+    report = play(replace(SCENARIO, steps=steps, expect=expect))
+    assert (report.violation, report.warnings) == ("", ())
 
 
 def test_failure_names_the_hosts_without_targets_only_if_they_are_separate() -> None:
