@@ -159,6 +159,20 @@ def test_host_gets_a_bridge_address_in_every_subnet_that_has_endpoints() -> None
     assert {f"10.33.{subnet}.0/24" for subnet in range(70)} <= subnets
 
 
+def test_request_that_has_timed_out_does_not_slow_down_later_ones() -> None:
+    host = BusyHost(config(datapath=True, universe=universe_of("10.32.0.0/12")))
+    # The timer counts the request for the first address as a retry, although that address is there by now.
+    host.process(host.book.fire_timer(TIMER))
+    service = ServiceRecord("site", 1, "export", "tcp", 8080, (), ("x:80",), (), "tcp", 1)
+    endpoints = [
+        put(endpoint_key("site", "x:80", address, 80), EndpointRecord("site", "x:80", address, 24, 80, 1))
+        for address in map(address_of, ("10.33.1.7", "10.33.2.7"))
+    ]
+    host.hears(Origin(LOW, 1), [put(service_key("site"), service), *endpoints])
+    subnets = {str(cidr_of(item.cidr).subnet) for item in host.kernel.observe() if isinstance(item, BridgeAddress)}
+    assert {"10.33.1.0/24", "10.33.2.0/24"} <= subnets
+
+
 def test_no_full_subnet_is_in_every_request_for_an_address() -> None:
     requests = [_next_request(["default", "a", "b"], ("default",), retries) for retries in range(4)]
     assert requests == [["default"], ["a"], ["default"], ["b"]]
