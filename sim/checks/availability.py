@@ -23,6 +23,7 @@ from core.facts.keys import read_address_key, read_attachment_key, retired_key
 from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord
 from core.ipam.address_range import Universe, hosts_of
 from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, SLOTS_MAX, slot_block
+from core.kernel.plan import EXPOSED
 from core.networks.claims import SUBNET_SIZE, overlaps
 from core.types import Address, Subnet, cidr_of, subnet_of
 from sim import actions
@@ -42,6 +43,8 @@ RENEWED_US = 60_000_000
 """An ephemeral host has a lease once it has been connected to all permanent hosts for this long."""
 EARLY_HOSTS_MAX, EARLY_PREFIX_MAX, EARLY_SNAPSHOTS = 8, 16, LIMIT_US // LOOK_US
 """Where a host with the plugin leases its first slot unasked, and how long that may take."""
+JOINED_MAX = 128
+"""Named networks in which one host can have an address."""
 STARTS = ("attach", "take", "create-endpoint", "join-network")
 """The kinds of request that precede a container's start."""
 
@@ -119,6 +122,17 @@ class AvailabilityChecks:
             return False
         return all(self.free_count(host, hosts_of(part), host) > requests for part in universe.parts)
 
+    def has_room_for_host(self, host: Host, network: str) -> bool:
+        """Return whether a running host must be able to allocate an address for itself in a named network."""
+        if host.config.universe is None or not self.may_allocate(host) or self.is_being_exposed(host):
+            return False
+        is_below_limit = len(host.kernel.exposed()) < JOINED_MAX
+        return is_below_limit and self._has_subnet(host, network) and self._has_room_in_slots(host, network, spare=1)
+
+    def is_being_exposed(self, host: Host) -> bool:
+        """Return whether `weave expose` or `weave hide` is pending. A host changes its addresses one at a time."""
+        return self._simulation.expected.is_busy(host.index, EXPOSED[0])
+
     def free_count(self, owner: Host, span: tuple[int, int], user: Host) -> int:
         """Return how many addresses in `[lo, hi)` a running host owns that have no lease, and that `user` could use."""
         used = {lease.address for _, _, lease in self._known(owner).all(AddressRecord)}.union(user.kernel.strangers)
@@ -160,7 +174,7 @@ class AvailabilityChecks:
         if host.config.ephemeral_ms and not self._has_lease(host) and not self._is_prompt_restart(host, user, pending):
             return False
         if user.network:
-            return self._has_subnet(host, user) and self._has_room_in_slots(host, user)
+            return self._has_subnet(host, user.network) and self._has_room_in_slots(host, user.network)
         return all(span is not None and self._has_room(host, span) for span in spans_of(universe, pending.subnet))
 
     # The exceptions.
@@ -229,23 +243,22 @@ class AvailabilityChecks:
         rivals = [other for other in others if other.network == user.network]
         return all(other.addresses and last not in other.addresses for other in rivals)
 
-    def _has_subnet(self, host: Host, user: User) -> bool:
+    def _has_subnet(self, host: Host, network: str) -> bool:
         """Return whether a network exists already, or `--network-range` is usable and has room for another."""
         whole, universe = subnet_of(host.config.network_range), host.config.universe
         networks = {record.network for _, _, record in self._known(host).all(AttachmentRecord) if record.network}
         is_usable = universe is not None and not any(overlaps(part, whole) for part in universe.parts)
-        return user.network in networks or (is_usable and len(networks) < whole.size // SUBNET_SIZE)
+        return network in networks or (is_usable and len(networks) < whole.size // SUBNET_SIZE)
 
-    def _has_room_in_slots(self, host: Host, user: User) -> bool:
+    def _has_room_in_slots(self, host: Host, network: str, *, spare: int = 0) -> bool:
+        """Return whether a host's slots hold all of its containers in a network, and `spare` further addresses."""
         block, simulation = slot_block(host.config.universe), self._simulation
         if block is None:
             return False
         leases = self._facts.of(host.config.peer, AddressRecord)
         held = (it.address for key, it in leases if read_address_key(key)[0] == HOLDER and Address(it.address) in block)
         slots = [slot % BLOCK_SIZE for slot in held if self._owned(host, slot, slot + 1)]
-        users = [
-            other.endpoint for other in simulation.expected.users[host.index].values() if other.network == user.network
-        ]
+        users = [user.endpoint for user in simulation.expected.users[host.index].values() if user.network == network]
         # Exited containers, and those of a slot's previous holder, have their addresses for as long as they are known.
         stale = [
             text
@@ -255,7 +268,7 @@ class AvailabilityChecks:
             if read_attachment_key(key)[0] not in users
         ]
         count = len(slots) or int(self._has_room(host, hosts_of(block)) or self._is_promised_a_slot(host, block))
-        return len(users) + len(stale) <= count * SLOT_SIZE
+        return len(users) + len(stale) + spare <= count * SLOT_SIZE
 
     def _is_promised_a_slot(self, host: Host, block: Subnet) -> bool:
         """Return whether a host has had a slot, which it must keep, or can get one from any other host."""
@@ -266,8 +279,8 @@ class AvailabilityChecks:
         return self._history(host).has_slot or (self._calm_snapshots > 0 and self._is_undisturbed())
 
     def _has_room(self, host: Host, span: tuple[int, int]) -> bool:
-        """Return whether a host owns enough unused addresses in `[lo, hi)` for all of its pending requests."""
-        return self.free_count(host, span, host) >= len(self._simulation.expected.pending[host.index])
+        """Return whether a host owns enough unused addresses in `[lo, hi)` for its pending requests, or for one."""
+        return self.free_count(host, span, host) >= max(1, len(self._simulation.expected.pending[host.index]))
 
     def _owned(self, host: Host, lo: int, hi: int) -> list[tuple[int, int]]:
         """Return the parts of `[lo, hi)` that a host owns, both according to all disks and as far as it has heard."""

@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from core.replica import Replica
+from sim.checks.address_requests import AddressRequestChecks
 from sim.checks.availability import AvailabilityChecks
+from sim.checks.joined import JoinedChecks
 from sim.checks.working_paths import HOSTS_MAX, WorkingPaths
 from sim.expected.state import Violation
 from sim.simulation import Simulation
@@ -27,6 +29,8 @@ class Conditions:
     simulation: Simulation
     paths: WorkingPaths
     availability: AvailabilityChecks
+    requests: AddressRequestChecks
+    joined: JoinedChecks
 
     def can_act(self, host: Host) -> bool:
         """Return whether an agent runs, and has recovered its facts. Until then, it leaves the kernel as it is."""

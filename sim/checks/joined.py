@@ -60,6 +60,10 @@ class JoinedChecks:
                 if promised.network:
                     yield from self._port_problems(host, number, promised, services.get(name_of(number)))
 
+    def addresses_in(self, network: str, host: Host) -> list[Cidr]:
+        """Return the addresses that a host's kernel has in a named network."""
+        return [cidr for cidr, name in self._in_kernel(host) if name == network]
+
     def _membership_problems(self, host: Host, replica: Replica, services: dict[str, ServiceStatus]) -> Iterator[str]:
         """A host has one address in each network that needs it, or reports why not, and has none in the others."""
         records = {record.network: record for _, record in replica.facts.of(host.config.peer, JoinedRecord)}
@@ -124,7 +128,7 @@ class JoinedChecks:
 
     def _forwarding(self, host: Host, promised: Promised) -> Iterator[tuple[str, str]]:
         """Yield the addresses on which a host must listen for a service, each with a target. Empty stands for all."""
-        for own in self._addresses_in(promised.network, host):
+        for own in self.addresses_in(promised.network, host):
             if not promised.container:
                 yield address_text(own.address), EXTERNAL_SERVER
             for other in self._simulation.world.hosts:
@@ -132,14 +136,11 @@ class JoinedChecks:
 
     def _targets_on(self, host: Host, promised: Promised, subnet: Subnet) -> Iterator[str]:
         """Yield a host's targets of an export in one subnet. It can check them only if it has an address there."""
-        if all(cidr.subnet != subnet for cidr in self._addresses_in(promised.network, host)):
+        if all(cidr.subnet != subnet for cidr in self.addresses_in(promised.network, host)):
             return
         for user in self._containers(promised.network, host):
             if user.container == promised.container and address_of(user.addresses[0]) in subnet:
                 yield user.addresses[0]
-
-    def _addresses_in(self, network: str, host: Host) -> list[Cidr]:
-        return [cidr for cidr, name in self._in_kernel(host) if name == network]
 
     def _containers(self, network: str, host: Host) -> list[User]:
         users = self._simulation.expected.users[host.index].values()

@@ -54,7 +54,7 @@ class NetworkChecks:
         self._seen: dict[int, tuple[int, int]] = {}
         self._own_addresses: dict[int, tuple[tuple[str, str], ...]] = {}
         """The networks and addresses that each host had itself when it was last checked."""
-        self._joined = JoinedChecks(simulation)
+        self.joined = JoinedChecks(simulation)
 
     def applied(self, host: Host) -> None:
         """Check the addresses that a host has just chosen. Raises: Violation."""
@@ -76,11 +76,11 @@ class NetworkChecks:
 
     def operated(self, host: Host) -> None:
         """Check a host's kernel after an operation. Raises: Violation."""
-        self._joined.operated(host)
+        self.joined.operated(host)
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
         """Yield a problem for each host whose alarms differ from the conflicts among the running containers."""
-        yield from self._joined.unfinished(replicas)
+        yield from self.joined.unfinished(replicas)
         if not self._allocations:
             return
         members = [host.index for host, _ in replicas]
@@ -100,7 +100,7 @@ class NetworkChecks:
 
     def _check_joined(self, host: Host, replica: Replica) -> None:
         """Check the addresses that a host has just chosen for itself. Raises: Violation."""
-        key, known = attachment_key(*EXPOSED), self._joined.networks
+        key, known = attachment_key(*EXPOSED), self.joined.networks
         own = replica.facts.get(host.config.peer, key, AttachmentRecord)
         records = (record for _, record in replica.facts.of(host.config.peer, JoinedRecord))
         held = [record for record in records if own is not None and record.address in own.addresses]
