@@ -9,7 +9,7 @@ import os
 import re
 import sys
 import textwrap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import pairwise
 from pathlib import Path
 from unittest import mock
@@ -96,7 +96,7 @@ def _fact_priorities() -> list[str]:
 
 def simulator_steps() -> str:
     """Return `simulator-steps.md`."""
-    from sim.action import action_name, field_types, step_name
+    from sim.action import action_name, step_name
     from sim.actions import ACTIONS
     from sim.scenario import PARTS, HostSpec, Scenario
 
@@ -119,7 +119,8 @@ def simulator_steps() -> str:
         "",
         "`Expectation(at_ms, hosts, part, shows, never=False)` requires each of the hosts to have a line in that part",
         "that matches `shows` as a whole. `...` matches any text, and an empty pattern requires that there is no line.",
-        "`never=True` inverts the result. At or after `until_ms`, it is checked once the hosts have converged.",
+        "`never=True` inverts the result, and warns if the pattern matches only the start of a line. At or after",
+        "`until_ms`, an expectation is checked once the hosts have converged.",
         "",
         "| Part | Lines |",
         "|---|---|",
@@ -127,9 +128,11 @@ def simulator_steps() -> str:
         "",
         "## Steps",
         "",
-        "Import the steps from `sim.actions`, whose docstrings describe the fields. Files write a step's name in lower",
-        "case with hyphens, as in `add-name`. They also accept former names, in parentheses. Reports count steps by",
-        "those.",
+        "Import the steps from `sim.actions`, whose docstrings describe the fields. `host` and each `Host` take a",
+        'nickname or an index, as in `Split(("home",))`. Other arguments without a type or default are strings.',
+        "",
+        "Files write a step's name in lower case with hyphens, as in `add-name`. They also accept former names, in",
+        "parentheses. Reports count steps by those.",
         "",
         "| Step | Effect |",
         "|---|---|",
@@ -137,8 +140,30 @@ def simulator_steps() -> str:
     for kind in ACTIONS.values():
         former = f" (`{action_name(kind)}`)" if action_name(kind) != step_name(kind) else ""
         summary = " ".join((kind.__doc__ or "").partition("\n\n")[0].split())
-        lines.append(f"| `{kind.__name__}({', '.join(field_types(kind))})`{former} | {summary} |")
+        lines.append(f"| `{kind.__name__}({', '.join(_arguments(kind))})`{former} | {summary} |")
     return "\n".join(lines) + "\n"
+
+
+def _arguments(step: type) -> Iterator[str]:
+    """Yield the arguments of a step, each with its type unless its default or the page's introduction gives that."""
+    from sim.action import field_types
+
+    for name, parameter in inspect.signature(step).parameters.items():
+        hint, default = field_types(step)[name], parameter.default
+        is_required = default is inspect.Parameter.empty
+        if name == "host" or (hint is str and is_required):
+            yield name
+        elif is_required:
+            yield f"{name}: {_type_name(hint)}"
+        elif type(default) is hint:
+            yield f"{name}={default!r}"
+        else:
+            yield f"{name}: {_type_name(hint)} = {default!r}"
+
+
+def _type_name(hint: object) -> str:
+    name = hint.__name__ if type(hint) is type else str(hint)
+    return name.replace("sim.action.HostIndex", "Host")
 
 
 def _settings_table(record: type) -> list[str]:
