@@ -7,6 +7,7 @@ The reasons for a refusal follow from the users' commands and from the simulated
 - It is a Kubernetes node, which takes its policies only from its cluster.
 - The users have come near a limit: that of waiting commands, of definitions, or of the host's facts.
 - A service clashes with another one, or with a container's name. A service that is bound may not exist.
+- Several Compose projects have the name of a service's target.
 - The host cannot allocate an address in a service's named network (`availability`).
 
 Every policy of a step is valid: it is a sample, or its scenario has been rejected. A script may give a service any name
@@ -41,6 +42,7 @@ from sim.checks.availability import AvailabilityChecks
 from sim.expected.services import ALL_HOSTS
 from sim.expected.state import Violation
 from sim.expected.writes import REMOVAL
+from sim.faults import projects
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -116,7 +118,7 @@ class RefusalChecks:
             return True
         if isinstance(command, PolicySet):
             return host.config.is_node
-        if not _has_ordinary_targets(command) or self._may_loop(command):
+        if not _has_ordinary_targets(command) or self._may_loop(command) or self._may_be_ambiguous(command):
             return True
         if isinstance(command, ServiceBind):
             return not self._must_know(host, command.name)
@@ -154,6 +156,17 @@ class RefusalChecks:
         """Return whether a target has the name of a service."""
         names = [_first_label(target) for target in command.targets]
         return any(service.name in names for service in self._services)
+
+    def _may_be_ambiguous(self, command: ServiceSet | ServiceBind) -> bool:
+        """Return whether several projects have had a target's name on named networks. A placement reserves names."""
+        name = _first_label(command.targets[0])
+        owners = OrderedSet([projects.PROJECT] if name in projects.SERVICES else [])
+        for containers in self._simulation.plugin_containers.values():
+            for description in (container.created for container in containers.values() if container.network):
+                aliases = [alias for endpoint in description.endpoints for alias in endpoint.aliases]
+                if name in (description.name, description.service, *aliases):
+                    owners.add(description.project)
+        return len(owners) > 1
 
     def _may_clash(self, command: ServiceSet) -> bool:
         """Return whether a port may be another service's, or a name another network's or a container's."""

@@ -20,6 +20,7 @@ from sim.actions import (
     Pause,
     ResetHost,
     ServeOnNetwork,
+    StartPluginContainer,
 )
 from sim.expected.state import Violation
 from tests.unit.sim.watched import B, SimulatedNetwork
@@ -82,6 +83,14 @@ def test_refusal_with_a_reason_is_no_violation(actions: list[Action]) -> None:
     network = network_with_service()
     perform(network, *actions, wait_ms=30_000)
     assert network.simulation.refused
+
+
+def test_alias_of_two_projects_is_a_reason() -> None:
+    network = network_with_service()
+    for project in ("shop", "blog"):
+        perform(network, StartPluginContainer(B, f"{project}1", network="proxy", project=project), wait_ms=6_000)
+    perform(network, ServeOnNetwork(B, 2, "proxy", "cache"))
+    assert "each have cache" in network.simulation.refused[0]
 
 
 def test_disk_fault_is_a_reason_until_the_agent_can_know_of_the_repair() -> None:
