@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
@@ -227,6 +228,16 @@ def test_the_clients_own_host_takes_an_endpoint_outside_the_ip_range_for_externa
     server = host.attach("server", addresses=() if is_in_range else ("10.62.104.7/22",))
     text = explain_export(host, "pod", (address_of(server), 80))
     assert (text.partition(":")[0], "connect to it directly" in text) == (verdict, verdict == "denied"), text
+
+
+def test_a_host_without_an_ip_range_judges_by_the_range_of_the_clients_host() -> None:
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{}], "egress": [{"to": [{"podSelector": {}}]}]}))
+    server = address_of(host.attach("server"))
+    snapshot = host.replica.snapshot(Instant(0, 0))
+    # A dedicated relay has the same facts, but no range of its own.
+    snapshot.context.config = replace(snapshot.context.config, universe=None)
+    with patch.object(host.replica, "snapshot", return_value=snapshot):
+        assert explain_export(host, "pod", (server, 80)).startswith("allowed")
 
 
 @pytest.mark.parametrize("client", [LAN, "pod"])
