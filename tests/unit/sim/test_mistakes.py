@@ -104,6 +104,15 @@ def test_never_pattern_that_matches_the_start_of_a_line_warns_the_script(run: Ca
     assert [warning.filename for warning in caught] == [__file__]
 
 
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("run", [play, show])
+def test_warning_about_a_never_pattern_does_not_fail_a_script_that_turns_warnings_into_errors(
+    run: Callable[[Scenario], object], capsys: pytest.CaptureFixture[str]
+) -> None:
+    run(partitioned("ann is unreachable"))
+    assert "write 'ann is unreachable...'" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("verb", ["replay", "timeline"])
 def test_never_pattern_that_matches_the_start_of_a_line_is_a_warning_of_the_command(
     verb: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
