@@ -161,12 +161,18 @@ class RefusalChecks:
         """Return whether several projects have had a target's name on named networks. A placement reserves names."""
         name = _first_label(command.targets[0])
         owners = OrderedSet([projects.PROJECT] if name in projects.SERVICES else [])
+        owners.add_all(self._projects_with(name))
+        return len(owners) > 1
+
+    def _projects_with(self, name: str) -> list[str]:
+        """Return the project of each container that has had a name on a named network. A host may still resolve it."""
+        owners = []
         for containers in self._simulation.plugin_containers.values():
             for description in (container.created for container in containers.values() if container.network):
                 aliases = [alias for endpoint in description.endpoints for alias in endpoint.aliases]
-                if name in (description.name, description.service, *aliases):
-                    owners.add(description.project)
-        return len(owners) > 1
+                if name in map(str.lower, (description.name, description.service, *aliases)):
+                    owners.append(description.project)
+        return owners
 
     def _may_clash(self, command: ServiceSet) -> bool:
         """Return whether a port may be another service's, or a name another network's or a container's."""
@@ -177,7 +183,7 @@ class RefusalChecks:
                 return True
         users = (user for users in self._simulation.expected.users for user in users.values())
         is_taken = command.name in self._added_names or any(command.name in (it.name, it.container) for it in users)
-        return command.kind == "import" and is_taken
+        return command.kind == "import" and (is_taken or bool(self._projects_with(command.name)))
 
 
 def _follow_disk(agent: _Agent, host: Host, event: Event, effects: Sequence[Effect]) -> None:

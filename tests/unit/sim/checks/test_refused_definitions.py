@@ -20,10 +20,12 @@ from sim.actions import (
     Pause,
     ResetHost,
     ServeOnNetwork,
+    Split,
     StartPluginContainer,
+    StopPluginContainer,
 )
 from sim.expected.state import Violation
-from tests.unit.sim.watched import B, SimulatedNetwork
+from tests.unit.sim.watched import A, B, SimulatedNetwork
 
 POLICY = ApplyPolicy(B, 1, 2)
 
@@ -91,6 +93,22 @@ def test_alias_of_two_projects_is_a_reason() -> None:
         perform(network, StartPluginContainer(B, f"{project}1", network="proxy", project=project), wait_ms=6_000)
     perform(network, ServeOnNetwork(B, 2, "proxy", "cache"))
     assert "each have cache" in network.simulation.refused[0]
+
+
+@pytest.mark.parametrize(("container", "service"), [("s2", ""), ("S2", ""), ("one", "s2")])
+def test_any_name_of_a_container_is_a_reason_to_refuse_an_import(container: str, service: str) -> None:
+    network = network_with_service()
+    perform(network, StartPluginContainer(B, container, network="proxy", service=service), wait_ms=6_000)
+    perform(network, ServeOnNetwork(B, 2, "proxy"))
+    assert "s2 already resolves" in network.simulation.refused[0]
+
+
+def test_name_of_a_container_that_has_exited_in_a_partition_is_a_reason_to_refuse_an_import() -> None:
+    network = network_with_service()
+    perform(network, StartPluginContainer(A, "s2", network="proxy"), wait_ms=6_000)
+    perform(network, Split((B,)), StopPluginContainer(A, "s2"))
+    perform(network, ServeOnNetwork(B, 2, "proxy"))
+    assert "s2 already resolves" in network.simulation.refused[0]
 
 
 def test_disk_fault_is_a_reason_until_the_agent_can_know_of_the_repair() -> None:
