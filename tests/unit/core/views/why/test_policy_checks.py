@@ -10,8 +10,8 @@ import pytest
 from core.attach.exposure import HOST_NETNS
 from core.containers.description import Endpoint
 from core.events import AttachRequested, PolicyExplain, PolicySet
-from core.facts.keys import underlay_key
-from core.facts.types import UnderlayRecord
+from core.facts.keys import home_key, underlay_key
+from core.facts.types import HomeRecord, UnderlayRecord, put
 from core.kernel.plan import EXPOSED
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
@@ -228,6 +228,30 @@ def test_the_clients_own_host_takes_an_endpoint_outside_the_ip_range_for_externa
     server = host.attach("server", addresses=() if is_in_range else ("10.62.104.7/22",))
     text = explain_export(host, "pod", (address_of(server), 80))
     assert (text.partition(":")[0], "connect to it directly" in text) == (verdict, verdict == "denied"), text
+
+
+@pytest.mark.parametrize(
+    ("universe", "verdict"), [("10.32.0.0/12,fd00::/64", "allowed"), ("", "denied"), ("malformed", "allowed")]
+)
+def test_the_range_that_the_clients_host_has_published_decides_what_is_external(universe: str, verdict: str) -> None:
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{}], "egress": [{"to": [{"podSelector": {}}]}]}))
+    server = address_of(host.attach("server"))
+    host.replica.policy._context.write(put(home_key(), HomeRecord(universe, "")))
+    assert explain_export(host, "pod", (server, 80)).startswith(verdict)
+
+
+def test_the_clients_own_host_checks_the_port_of_the_endpoint() -> None:
+    egress = [{"to": [{"ipBlock": {"cidr": "10.62.104.0/22"}}], "ports": [{"port": 80}]}]
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{}], "egress": egress}))
+    server = address_of(host.attach("server", addresses=("10.62.104.7/22",)))
+    assert explain_export(host, "pod", (server, 80)).startswith("allowed")
+
+
+def test_a_direct_connection_is_not_advised_if_it_is_denied_too() -> None:
+    host = host_with(policy("all", {"podSelector": {}, "egress": [{"to": [{"podSelector": {}}]}]}))
+    text = explain_export(host, "pod", (address_of(host.attach("server", addresses=("10.62.104.7/22",))), 80))
+    assert text.startswith("denied")
+    assert "connect to it directly" not in text
 
 
 def test_a_host_without_an_ip_range_judges_by_the_range_of_the_clients_host() -> None:
