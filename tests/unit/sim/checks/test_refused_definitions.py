@@ -18,6 +18,7 @@ from sim.actions import (
     FillDisk,
     FreeDiskSpace,
     Pause,
+    RemoveService,
     ResetHost,
     ServeOnNetwork,
     Split,
@@ -109,6 +110,22 @@ def test_name_of_a_container_that_has_exited_in_a_partition_is_a_reason_to_refus
     perform(network, Split((B,)), StopPluginContainer(A, "s2"))
     perform(network, ServeOnNetwork(B, 2, "proxy"))
     assert "s2 already resolves" in network.simulation.refused[0]
+
+
+@pytest.mark.parametrize("action", [ServeOnNetwork(B, 3, "proxy", "cache"), ServeOnNetwork(B, 2, "proxy", "cache")])
+def test_names_of_one_container_are_no_reason_to_refuse_an_export(action: Action) -> None:
+    network = network_with_service()
+    perform(network, StartPluginContainer(B, "s2", network="proxy", project="shop"), wait_ms=6_000)
+    refusing = patch.object(Commands, "_successor", side_effect=Problem("no service"))
+    with refusing, pytest.raises(Violation, match="I29: b refused a valid service: no service"):
+        perform(network, action)
+
+
+def test_removal_by_another_host_is_a_reason_to_refuse_a_binding() -> None:
+    network = network_with_service()
+    for action in (Export(A, 1), RemoveService(A, 1), BindService(B, 1, "web")):
+        perform(network, action)
+    assert "there is no service" in network.simulation.refused[0]
 
 
 def test_disk_fault_is_a_reason_until_the_agent_can_know_of_the_repair() -> None:

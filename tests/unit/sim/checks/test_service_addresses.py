@@ -8,7 +8,8 @@ import pytest
 
 from core.services import services
 from core.services.joined_networks import JoinedNetworks
-from sim.actions import Action, Attach, Export, ServeOnNetwork, Split
+from core.types import cidr_of, subnet_of
+from sim.actions import Action, Attach, Export, ServeOnNetwork, Split, StartPluginContainer
 from sim.expected.state import Violation
 from tests.unit.sim.watched import A, B, SimulatedNetwork
 
@@ -57,6 +58,26 @@ def test_listening_host_must_get_an_address_in_a_named_network() -> None:
     with patch.object(JoinedNetworks, "_request_address"):
         network.perform(ServeOnNetwork(A, 1, "shop_default", is_everywhere=True))
         with pytest.raises(Violation, match="I39: after 35 s, b has no address in the network shop_default"):
+            network.wait(WAIT_MS)
+
+
+def test_host_of_an_endpoint_must_get_an_address_in_a_named_network() -> None:
+    network = network_after(StartPluginContainer(B, "web", network="proxy"), ServeOnNetwork(A, 1, "proxy"))
+    network.wait(5_000)
+    with patch.object(JoinedNetworks, "_request_address"):
+        network.perform(ServeOnNetwork(A, 2, "proxy", "web"))
+        with pytest.raises(Violation, match="I39: after 35 s, b has no address in the network proxy"):
+            network.wait(WAIT_MS)
+
+
+def test_address_with_another_prefix_is_not_enough_for_a_return_path() -> None:
+    subnet = "10.32.0.0/28"
+    network = network_after(Attach(A, "db"), Export(A, 2, "db"), Attach(A, "web", f"net:{subnet}"))
+    [own] = network.world.hosts[A].kernel.exposed()
+    assert cidr_of(own.cidr).address in subnet_of(subnet)
+    with patch.object(services, "_next_request", only_default_subnets):
+        network.perform(Export(A, 1, "web", keeps_client_address=True))
+        with pytest.raises(Violation, match=f"I39: after 35 s, a has no address in {subnet} for service s1"):
             network.wait(WAIT_MS)
 
 
