@@ -21,6 +21,7 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
+HOME_SEEDS = range(8)
 SWARM_SEEDS = (*range(12), 23, 28, 27)
 """The last three seeds renumber a host, stall a disk and replace a host."""
 OPERATORS_SEEDS = range(100)
@@ -65,6 +66,11 @@ def turnover() -> tuple[Campaign, ...]:
 
 
 @pytest.fixture(scope="module")
+def homes() -> Campaign:
+    return explore(HOME_SEEDS, profile="home")
+
+
+@pytest.fixture(scope="module")
 def swarm() -> Campaign:
     return explore(SWARM_SEEDS, profile="swarm")
 
@@ -103,6 +109,10 @@ def test_kubernetes_cluster_profile_violates_no_invariant(clusters: Campaign) ->
     assert clusters.is_clean, str(clusters)
 
 
+def test_home_profile_violates_no_invariant(homes: Campaign) -> None:
+    assert homes.is_clean, str(homes)
+
+
 def test_profiles_that_replace_hosts_violate_no_invariant(turnover: tuple[Campaign, ...]) -> None:
     for result in turnover:
         assert result.is_clean, str(result)
@@ -123,11 +133,12 @@ def test_every_kind_of_action_is_applied_by_some_seed(
     services: Campaign,
     clusters: Campaign,
     policies: Campaign,
+    homes: Campaign,
     swarm: Campaign,
     histories: Campaign,
     turnover: tuple[Campaign, ...],
 ) -> None:
-    others = (edges, services, clusters, policies, swarm, histories, *turnover)
+    others = (edges, services, clusters, policies, homes, swarm, histories, *turnover)
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
 
 
