@@ -19,6 +19,7 @@ VERSION_0_12_0 = "feffd838"
 VERSION_0_13_0 = "72cabf58"
 VERSION_0_14_0 = "d2c1393a"
 VERSION_0_15_0 = "5218a4f7"
+VERSION_0_16_0 = "6704ba23"
 
 
 def has_release(commit: str) -> bool:

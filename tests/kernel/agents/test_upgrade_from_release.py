@@ -42,6 +42,7 @@ from tests.support.releases import (
     VERSION_0_13_0,
     VERSION_0_14_0,
     VERSION_0_15_0,
+    VERSION_0_16_0,
     released_weave,
 )
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -68,12 +69,13 @@ OLDER_RELEASES = (
     VERSION_0_12_0,
     VERSION_0_13_0,
     VERSION_0_14_0,
+    VERSION_0_15_0,
 )
 OLDER = pytest.mark.nightly("a release before the previous one")
 
 
 @pytest.fixture(
-    scope="module", params=[*(pytest.param(commit, marks=OLDER) for commit in OLDER_RELEASES), VERSION_0_15_0]
+    scope="module", params=[*(pytest.param(commit, marks=OLDER) for commit in OLDER_RELEASES), VERSION_0_16_0]
 )
 def old_weave(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     return released_weave(request.param, tmp_path_factory.mktemp("release"))
