@@ -13,12 +13,13 @@ import contextlib
 import select
 import socket
 import struct
+import sys
 from collections.abc import Callable
 from functools import reduce
 from operator import or_
 
 from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_XFRM, rtnl
-from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
+from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_MULTICAST, IFF_UP
 
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
@@ -50,7 +51,7 @@ GROUPS = sum(
     )
 )
 NETCONFMSG_SIZE = 4
-NETCONFA_IFINDEX, NETCONFA_FORWARDING = 1, 2
+NETCONFA_IFINDEX, NETCONFA_FORWARDING, NETCONFA_RP_FILTER = 1, 2, 3
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
@@ -80,7 +81,8 @@ class Monitor:
       changes that are irrelevant to us, so each link is compared with its last known state.
     - A container whose policies cover all its interfaces has got another veth pair.
     - An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
-    - IP forwarding was disabled on the host.
+    - Our bridge or the overlay port has got an address.
+    - IP forwarding was disabled on the host, or `rp_filter` on the host or our bridge.
     - Something was deleted from one of `OUR_TABLES`, or our routing rule was deleted.
     - The FORWARD chain of iptables-nft has a new policy, or has lost a rule.
     - An IPsec policy or SA was deleted.
@@ -96,7 +98,8 @@ class Monitor:
     ) -> None:
         """Subscribe. `port` is the UDP port of the overlay; `is_covered` is the driver's method. Raises: OSError."""
         self._covered = CoveredNamespaces(is_covered)
-        self._names = (bridge, f"vxlan-{port}", tap.NAME, DNS_SERVER_DEVICE)
+        self._bridge, self._port = bridge, f"vxlan-{port}"
+        self._names = (self._bridge, self._port, tap.NAME, DNS_SERVER_DEVICE)
         self._sockets = [subscribe(socket.NETLINK_ROUTE, GROUPS)]
         for family, groups in ((NETLINK_NETFILTER, NFT_GROUPS), (NETLINK_XFRM, XFRM_GROUPS)):
             try:
@@ -149,17 +152,22 @@ class Monitor:
             is_ours = _is_ours_in_nftables(kind, body[NFT_HEADER_SIZE:])
         elif kind == rtnl.RTM_DELADDR:
             # The source address for packets to neighbours may have changed.
-            is_ours = body[0] == socket.AF_INET or self._is_bridge(struct.unpack_from("<I", body, 4)[0])
+            is_ours = body[0] == socket.AF_INET or _name_of(_index_of_address(body)) == self._bridge
+        elif kind == rtnl.RTM_NEWADDR:
+            is_ours = _name_of(_index_of_address(body)) in (self._bridge, self._port)
         elif kind == rtnl.RTM_DELRULE:
             is_ours = egress_policy.is_our_routing_rule(interfaces.parse_rule(body))
         else:
-            settings = body[NETCONFMSG_SIZE:]
-            is_off = (value_of(settings, NETCONFA_IFINDEX), value_of(settings, NETCONFA_FORWARDING)) == (
-                ALL_INTERFACES,
-                DISABLED,
-            )
-            is_ours = kind == rtnl.RTM_NEWNETCONF and is_off
+            is_ours = kind == rtnl.RTM_NEWNETCONF and self._disables_our_setting(body[NETCONFMSG_SIZE:])
         return HOST_SCOPE if is_ours else NOTHING
+
+    def _disables_our_setting(self, settings: bytes) -> bool:
+        """Return whether the attributes of a notification about sysctls turn off one that we need."""
+        index = value_of(settings, NETCONFA_IFINDEX)
+        lacks_rp_filter = value_of(settings, NETCONFA_RP_FILTER) == DISABLED
+        if index == ALL_INTERFACES:
+            return lacks_rp_filter or value_of(settings, NETCONFA_FORWARDING) == DISABLED
+        return lacks_rp_filter and _name_of(int.from_bytes(index, sys.byteorder)) == self._bridge
 
     def _read_all(self) -> None:
         """Record the state of all our links. Otherwise only the next full dump would detect their changes."""
@@ -183,7 +191,7 @@ class Monitor:
         name = text_of(body[IFINFOMSG.size :], IFLA_IFNAME)
         if name in self._names:
             # All interfaces depend on the bridge. Nothing depends on the other devices.
-            part = EVERYTHING if name == self._names[0] else HOST_SCOPE
+            part = EVERYTHING if name == self._bridge else HOST_SCOPE
         elif name.startswith(OUR_PREFIX):
             part = Part((name,))
         elif agent_ports.RUNTIME_BRIDGE.fullmatch(name):
@@ -211,16 +219,23 @@ class Monitor:
         self._known_links[link.index] = now
         return part if now != before else NOTHING
 
-    def _is_bridge(self, index: int) -> bool:
-        try:
-            return socket.if_indextoname(index) == self._names[0]
-        except OSError:
-            # The interface is gone with all its addresses; there is a notification about the link as well.
-            return False
+
+def _index_of_address(body: bytes) -> int:
+    index: int = interfaces.IFADDRMSG.unpack_from(body)[-1]
+    return index
+
+
+def _name_of(index: int) -> str:
+    try:
+        return socket.if_indextoname(index)
+    except OSError:
+        # The interface is gone with all its addresses; there is a notification about the link as well.
+        return ""
 
 
 def _properties(link: Interface) -> LinkProperties:
-    return (link.name, link.kind, link.alias, link.mac, link.mtu, link.master, link.flags & (IFF_UP | IFF_LOWER_UP))
+    flags = link.flags & (IFF_UP | IFF_LOWER_UP | IFF_MULTICAST)
+    return (link.name, link.kind, link.alias, link.mac, link.mtu, link.master, flags)
 
 
 def _is_ours_in_nftables(kind: int, body: bytes) -> bool:

@@ -38,8 +38,8 @@ def observe_bridge(link: Interface | None) -> Bridge | None:
     return Bridge(link.name, link.mac, link.mtu)
 
 
-def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
-    """Create or repair the bridge. Raises: ObjectConflict, OSError."""
+def ensure_bridge(wanted: Bridge, programs: Programs, restrict: Callable[[], None]) -> None:
+    """Create or repair the bridge. `restrict` is called before it comes up. Raises: ObjectConflict, OSError."""
     link = find(wanted.name)
     if link is not None and not is_bridge(link):
         raise ObjectConflict(f"{wanted.name} is a {link.kind or 'physical'} device, not a bridge")
@@ -58,14 +58,16 @@ def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
     if link.mtu != wanted.mtu:
         changes.set_link(index, mtu=wanted.mtu)
     ipv6.refuse_router_advertisements(wanted.name)
+    restrict()
     if not link.is_up:
         ipv6.skip_duplicate_address_detection(wanted.name)
         changes.set_link(index, state="up")
 
 
 def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None:
-    """Return the overlay port's state; None while it is down, or if a program is missing or has the wrong bridge."""
-    if link is None or not is_overlay(link) or not link.is_up:
+    """Return the overlay port's state; None while it is down or has IPv6, or if a program is missing or has the wrong
+    bridge."""
+    if link is None or not is_overlay(link) or not link.is_up or ipv6.is_enabled(link.name):
         return None
     index = link.index
     for parent, name in ((tc_filters.EGRESS, "vxlan_out"), (tc_filters.INGRESS, "vxlan_in")):
@@ -94,6 +96,8 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
     index = link.index
     if link.mtu != wanted.mtu:
         changes.set_link(index, mtu=wanted.mtu)
+    # With a link-local address, programs such as Avahi would send to the whole overlay through this port.
+    ipv6.disable(wanted.name)
     programs.set_port(index)
     programs.set_bridge(bridge.index, bridge.mac)
     attach_program(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])

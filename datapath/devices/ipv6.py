@@ -44,6 +44,17 @@ def disable(ifname: str) -> None:
         _set(ifname, "disable_ipv6", "1")
 
 
+def undo_disable(ifname: str) -> None:
+    """Enable IPv6 again, and change nothing else. The interface gets a link-local address. Raises: OSError."""
+    if (SETTINGS / ifname).exists():
+        _set(ifname, "disable_ipv6", "0")
+
+
+def is_enabled(ifname: str) -> bool:
+    """Return whether an interface sends and receives IPv6 packets. Raises: OSError."""
+    return (SETTINGS / ifname).exists() and _get(ifname, "disable_ipv6") == "0"
+
+
 def omit_link_local_address(ifname: str) -> None:
     """Stop an interface from generating a link-local address when it comes up. Raises: OSError."""
     _set(ifname, "addr_gen_mode", "1")
@@ -59,8 +70,8 @@ def enable(ifname: str) -> None:
         raise OSError(errno.EAFNOSUPPORT, f"IPv6 is unavailable on {ifname}")
     refuse_router_advertisements(ifname)
     _set(ifname, "keep_addr_on_down", "1")
-    if _get(ifname, "disable_ipv6") != "0":
-        _set(ifname, "disable_ipv6", "0")
+    if not is_enabled(ifname):
+        undo_disable(ifname)
 
 
 def _get(ifname: str, name: str) -> str:

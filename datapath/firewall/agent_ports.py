@@ -4,7 +4,8 @@ Hosts use these TCP and UDP ports for control connections and tunnels. A contain
 peer. The table therefore drops packets for these ports that arrive on a container bridge, whether that bridge belongs
 to weavenet, Docker or another runtime. It has two chains:
 
-    input     Drops such packets if they are addressed to this host.
+    input     Drops such packets if they are addressed to this host. While the host must get no IPv4 packet from our
+              bridge, it also drops those from 0.0.0.0, which `datapath.devices.bridge_restrictions` cannot.
     forward   Drops such packets if they are addressed to a known peer. Traffic between containers is exempt, because
               peers may be containers themselves (kind, Docker in Docker).
 """
@@ -27,7 +28,8 @@ from datapath.netlink.interfaces import egress_ifindex
 
 FAMILY, TABLE = "inet", "weave-agent-ports"
 RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+|nomad")
-RULE_COUNT = 6
+RULE_COUNT = 7
+"""Older versions expect six, so they replace the table after a downgrade."""
 PRIORITY = -20
 """Both chains run after DNAT, so a service or a published port cannot bypass them."""
 
@@ -40,12 +42,22 @@ class ContainerBridges:
     """Our bridge and Docker's default bridge."""
     reported: tuple[str, ...] = ()
     """Those that container runtimes report."""
+    without_ipv4: tuple[str, ...] = ()
+    """Our bridge, while the host must get no IPv4 packet from it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Devices:
+    """The table's sets of device names, each sorted."""
+
+    filtered: tuple[str, ...] = ()
+    without_ipv4: tuple[str, ...] = ()
 
 
 def is_supported() -> bool:
     """Return False if the tool `nft` is missing, or the kernel does not support these rules."""
     try:
-        return nftables.is_supported(_script(AgentPortFirewall(1, ()), ()))
+        return nftables.is_supported(_script(AgentPortFirewall(1, ()), _Devices()))
     except OSError:
         # If the failure persists, writing the table reports it.
         return True
@@ -56,25 +68,24 @@ def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPortF
     current = rules.recall(_read, TABLE)
     if current is None:
         return ()
-    table, filtered = current
-    return (
-        table if filtered == _bridges_to_filter(bridges, filtered, table.peers) else replace(table, is_intact=False),
-    )
+    table, devices = current
+    is_current = devices == _wanted_devices(bridges, devices, table.peers)
+    return (table if is_current else replace(table, is_intact=False),)
 
 
 def ensure(wanted: AgentPortFirewall, bridges: ContainerBridges, rules: NftablesCache) -> None:
     """Bring the table up to date in one transaction. Raises: OSError."""
-    table, filtered = rules.recall(_read, TABLE) or (None, [])
-    to_filter = _bridges_to_filter(bridges, filtered, wanted.peers)
-    if table is not None and to_filter == filtered and _only_adds_peers(wanted, table):
+    table, devices = rules.recall(_read, TABLE) or (None, _Devices())
+    wanted_devices = _wanted_devices(bridges, devices, wanted.peers)
+    if table is not None and wanted_devices == devices and _only_adds_peers(wanted, table):
         # Replacing the table would count as a deletion, after which the agent dumps all objects of the host.
         sets = _peer_sets(sorted(set(wanted.peers) - set(table.peers)))
         nftables.change_table(
             FAMILY, TABLE, [_add("element", name=name, elem=peers) for name, _, peers in sets if peers]
         )
-        rules.replaced((wanted, filtered), TABLE)
+        rules.replaced((wanted, devices), TABLE)
     else:
-        nftables.define_table(FAMILY, TABLE, _script(wanted, to_filter))
+        nftables.define_table(FAMILY, TABLE, _script(wanted, wanted_devices))
 
 
 def remove() -> bool:
@@ -84,6 +95,10 @@ def remove() -> bool:
 
 def _only_adds_peers(wanted: AgentPortFirewall, table: AgentPortFirewall) -> bool:
     return replace(table, peers=wanted.peers) == wanted and set(table.peers) < set(wanted.peers)
+
+
+def _wanted_devices(bridges: ContainerBridges, present: _Devices, peers: Collection[str]) -> _Devices:
+    return _Devices(tuple(_bridges_to_filter(bridges, present.filtered, peers)), bridges.without_ipv4)
 
 
 def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers: Collection[str]) -> list[str]:
@@ -116,13 +131,14 @@ def _has_only_containers(bridge: int) -> bool:
     return all(port.kind == "veth" for port in interfaces.interfaces(master=bridge))
 
 
-def _script(wanted: AgentPortFirewall, bridges: Iterable[str]) -> list[Command]:
+def _script(wanted: AgentPortFirewall, devices: _Devices) -> list[Command]:
     """Return the commands that replace the table. They are JSON, which can hold any character of a bridge's name."""
     table = {"table": {"family": FAMILY, "name": TABLE}}
     drop = ({"counter": {"packets": 0, "bytes": 0}}, {"drop": None})
     return [
         *({verb: table} for verb in ("add", "delete", "add")),
-        _set("bridges", "ifname", list(bridges)),
+        _set("bridges", "ifname", list(devices.filtered)),
+        _set("without_ipv4", "ifname", list(devices.without_ipv4)),
         *(_set(*peer_set) for peer_set in _peer_sets(wanted.peers)),
         *(_add("chain", name=hook, type="filter", hook=hook, prio=PRIORITY) for hook in ("input", "forward")),
         *(
@@ -148,6 +164,8 @@ def _conditions(port: int) -> Iterator[tuple[str, tuple[dict[str, Any], ...]]]:
         for ip in ("ip", "ip6"):
             to_peer = match({"payload": {"protocol": ip, "field": "daddr"}}, f"@peers_{ip}")
             yield "forward", (to_agent, from_container, to_outside, to_peer)
+    from_no_address = match({"payload": {"protocol": "ip", "field": "saddr"}}, "0.0.0.0")
+    yield "input", (from_no_address, match({"meta": {"key": "iifname"}}, "@without_ipv4"))
 
 
 def _set(name: str, kind: str, elements: list[str]) -> Command:
@@ -158,14 +176,13 @@ def _add(kind: str, /, **fields: Any) -> Command:
     return {"add": {kind: {"family": FAMILY, "table": TABLE, **fields}}}
 
 
-def _read() -> tuple[AgentPortFirewall, list[str]] | None:
-    """Return the table and its bridges; None if there is none."""
+def _read() -> tuple[AgentPortFirewall, _Devices] | None:
+    """Return the table and its devices; None if there is none."""
     items = nftables.list_table(FAMILY, TABLE)
     if items is None:
         return None
     sets = {item["set"]["name"]: item["set"].get("elem", ()) for item in items if "set" in item}
     ports = [int(text) for item in items if (text := item.get("rule", {}).get("comment", "")).isdigit()]
     peers = sorted(str(ipaddress.ip_address(peer)) for name in ("peers_ip", "peers_ip6") for peer in sets.get(name, ()))
-    return AgentPortFirewall(max(ports, default=0), tuple(peers), len(ports) == RULE_COUNT), sorted(
-        sets.get("bridges", ())
-    )
+    devices = _Devices(tuple(sorted(sets.get("bridges", ()))), tuple(sorted(sets.get("without_ipv4", ()))))
+    return AgentPortFirewall(max(ports, default=0), tuple(peers), len(ports) == RULE_COUNT), devices

@@ -51,7 +51,9 @@ def set_alias(index: int, alias: str) -> None:
     This bypasses pyroute2, which needs over a millisecond per request: every container's start writes two aliases.
     """
     head = IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 0, 0)
-    client.do(socket.NETLINK_ROUTE, RTM_SETLINK, 0, head + client.attribute(IFLA_IFALIAS, f"{alias}\0".encode()))
+    # Only an attribute without any byte removes the alias.
+    value = f"{alias}\0".encode() if alias else b""
+    client.do(socket.NETLINK_ROUTE, RTM_SETLINK, 0, head + client.attribute(IFLA_IFALIAS, value))
 
 
 def check_alias(alias: str) -> None:

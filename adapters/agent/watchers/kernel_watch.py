@@ -66,7 +66,9 @@ class KernelWatch(AgentPart):
 class Exposed(Protocol):
     """Knows whether this host has NAT rules: `datapath/driver.py`."""
 
-    has_nat_rules: bool
+    @property
+    def has_nat_rules(self) -> bool:
+        """Whether the host has an overlay address, and therefore NAT rules."""
 
 
 class ForeignRulesWatch(AgentPart):

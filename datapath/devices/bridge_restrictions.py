@@ -1,0 +1,146 @@
+"""Keeps the host's own programs off the overlay, as far as `core.kernel.bridge_restrictions` asks for.
+
+    NO_IPV4        `rp_filter`, with which Linux drops what arrives on a device without an IPv4 address. It exempts
+                   packets from 0.0.0.0, so `datapath.firewall.agent_ports` drops those.
+    NO_IPV6        `disable_ipv6`. Unlike a missing link-local address, older versions undo it when they need IPv6.
+    NO_MULTICAST   The flag IFF_MULTICAST is cleared.
+
+These settings do not affect bridged frames, nor the packet sockets with which the agent probes and announces addresses.
+
+An administrator may have made the same settings, so only our own changes are undone. They are recorded in the bridge's
+alias, before they are made. Every function raises OSError.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from pathlib import Path
+
+from pyroute2.netlink.rtnl.ifinfmsg import IFF_MULTICAST
+
+from core.kernel.bridge_restrictions import Restriction, restrictions
+from core.kernel.nat_objects import NatRules
+from datapath.devices import exposed_addresses, ipv6
+from datapath.netlink import changes
+from datapath.netlink.interfaces import Interface, IpAddress, addresses
+
+ALIAS_PREFIX = "weave-restricted:"
+RECORD = re.compile(rf" ?{ALIAS_PREFIX}(\S*)")
+"""Follows the administrator's own text in the alias, if there is any."""
+IPV4_SETTINGS = Path("/proc/sys/net/ipv4/conf")
+OFF, LOOSE = "0", "2"
+"""Values of `rp_filter`."""
+EUI_64_FILLER = b"\xff\xfe"
+"""The middle of an interface identifier that is derived from a MAC address. Source: RFC 4291, appendix A."""
+IFA_F_STABLE_PRIVACY = 0x800
+
+
+@dataclass(frozen=True, slots=True)
+class _Setting:
+    """How the kernel enforces one restriction."""
+
+    is_in_force: Callable[[Interface], bool]
+    impose: Callable[[Interface], None]
+    lift: Callable[[Interface], None]
+
+
+def needed(bridge: Interface, rules: NatRules | None) -> tuple[Restriction, ...] | None:
+    """Return the restrictions that the bridge needs with its present addresses; None if nothing may be changed."""
+    assigned = [address for address in addresses(bridge.index) if not _is_generated(address)]
+    own = [address for address in assigned if exposed_addresses.is_ours(address, bridge.name)]
+    return restrictions(rules, has_own_address=bool(own), has_foreign_address=own != assigned)
+
+
+def are_in_force(bridge: Interface, wanted: Collection[Restriction]) -> bool:
+    """Return whether the bridge has these restrictions, and no others of ours."""
+    has_obsolete = any(restriction not in wanted for restriction in _recorded(bridge))
+    return not has_obsolete and all(SETTINGS[restriction].is_in_force(bridge) for restriction in wanted)
+
+
+def ensure(bridge: Interface, wanted: Collection[Restriction]) -> None:
+    """Impose these restrictions, and lift our others."""
+    recorded = _recorded(bridge)
+    missing = [restriction for restriction in wanted if not SETTINGS[restriction].is_in_force(bridge)]
+    obsolete = [restriction for restriction in recorded if restriction not in wanted]
+    if missing:
+        recorded = list(dict.fromkeys((*recorded, *missing)))
+        _record(bridge, recorded)
+    for restriction in missing:
+        SETTINGS[restriction].impose(bridge)
+    for restriction in obsolete:
+        SETTINGS[restriction].lift(bridge)
+    if obsolete:
+        _record(bridge, [restriction for restriction in recorded if restriction not in obsolete])
+
+
+def _is_generated(address: IpAddress) -> bool:
+    """Return whether this is the link-local address that the kernel gives to every interface."""
+    ip = ipaddress.ip_interface(address.cidr).ip
+    if ip.version == 4 or not ip.is_link_local:
+        return False
+    return ip.packed[11:13] == EUI_64_FILLER or bool(address.flags & IFA_F_STABLE_PRIVACY)
+
+
+def _recorded(bridge: Interface) -> list[Restriction]:
+    record = RECORD.search(bridge.alias)
+    values = record[1].split(",") if record else []
+    return [restriction for restriction in Restriction if restriction.value in values]
+
+
+def _record(bridge: Interface, imposed: Collection[Restriction]) -> None:
+    alias = RECORD.sub("", bridge.alias)
+    if imposed:
+        values = ",".join(restriction.value for restriction in imposed)
+        alias = f"{alias} {ALIAS_PREFIX}{values}".lstrip()
+    changes.check_alias(alias)
+    changes.set_alias(bridge.index, alias)
+
+
+def _rp_filter(device: str) -> Path:
+    return IPV4_SETTINGS / device / "rp_filter"
+
+
+def _filters_reverse_path(bridge: Interface) -> bool:
+    """The kernel uses the higher of the two values. A strict filter is left alone, because ours would loosen it."""
+    return any(_rp_filter(device).read_text(encoding="ascii").strip() != OFF for device in ("all", bridge.name))
+
+
+def _set_rp_filter(bridge: Interface, value: str) -> None:
+    _rp_filter(bridge.name).write_text(value, encoding="ascii")
+
+
+def _restore_rp_filter(bridge: Interface) -> None:
+    if _rp_filter(bridge.name).read_text(encoding="ascii").strip() == LOOSE:
+        _set_rp_filter(bridge, OFF)
+
+
+def _restore_ipv6(bridge: Interface) -> None:
+    """The administrator may have disabled IPv6 on the whole host meanwhile."""
+    if ipv6.is_enabled("all"):
+        ipv6.undo_disable(bridge.name)
+
+
+def _set_multicast_flag(bridge: Interface, flags: int) -> None:
+    changes.set_link(bridge.index, flags=flags, change=IFF_MULTICAST)
+
+
+SETTINGS = {
+    Restriction.NO_IPV4: _Setting(
+        is_in_force=_filters_reverse_path,
+        impose=lambda bridge: _set_rp_filter(bridge, LOOSE),
+        lift=_restore_rp_filter,
+    ),
+    Restriction.NO_IPV6: _Setting(
+        is_in_force=lambda bridge: not ipv6.is_enabled(bridge.name),
+        impose=lambda bridge: ipv6.disable(bridge.name),
+        lift=_restore_ipv6,
+    ),
+    Restriction.NO_MULTICAST: _Setting(
+        is_in_force=lambda bridge: not bridge.flags & IFF_MULTICAST,
+        impose=lambda bridge: _set_multicast_flag(bridge, 0),
+        lift=lambda bridge: _set_multicast_flag(bridge, IFF_MULTICAST),
+    ),
+}

@@ -1,0 +1,236 @@
+"""Tests with real agents and packets what containers reach of each kind of host, as the security model lists it."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from adapters.command.lab.hosts import peer_name
+from core.version import VERSION
+from tests.kernel.agents.host_reach import (
+    IPV4,
+    IPV6,
+    LOCAL,
+    PORT,
+    REMOTE,
+    THROUGH,
+    bridge,
+    has_multicast_flag,
+    ipv6_sender,
+    lab_text,
+    link_local_addresses,
+    reached_from,
+)
+from tests.kernel.edge_world import World
+from tests.kernel.packets_each_ms import Pings
+from tests.support.labs import consensus, quiet_lab
+from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.releases import VERSION_0_16_0, released_weave
+from tests.support.timeouts import REPAIR_TIMEOUT_S, SLOW_TIMEOUT_S
+from tests.support.waiting import eventually, eventually_equal
+
+pytestmark = NEEDS_PRIVILEGES
+OPTIONS = ("--docker-api=", "--resolv-conf=/dev/null", *consensus(2))
+EVERYTHING = IPV4 | IPV6 | THROUGH
+IMPORT = ("service", "import", "nas", "192.0.2.7:53", "--port=53/udp", "--on=A")
+BY_HAND = "10.47.255.9"
+
+
+@pytest.fixture(scope="module")
+def shared_world() -> Iterator[World]:
+    with quiet_lab(lab_text(f"wnhi{os.getpid()}", launch=OPTIONS)) as lab:
+        yield World(lab)
+
+
+@pytest.fixture
+def world(shared_world: World) -> Iterator[World]:
+    """Two hosts. A has no address on its bridge before or after the test."""
+    yield shared_world
+    shared_world.try_to("A", "weave", "service", "rm", "nas")
+    shared_world.try_to("A", "weave", "hide", "--network=shop_default")
+    shared_world.weave("A", "hide")
+    eventually_equal(lambda: bridge(shared_world)["addr_info"], [])
+
+
+def expect(world: World, reached: set[str]) -> None:
+    """Wait until containers reach exactly this. The periodic comparison of the kernel's state would come too late."""
+    for container in (LOCAL, REMOTE):
+        eventually_equal(lambda it=container: reached_from(world, it), reached, timeout_s=REPAIR_TIMEOUT_S)
+
+
+def sysctl(world: World, *args: str) -> str:
+    return world.run("A", "sysctl", "-n", *args).strip()
+
+
+def assert_is_like_a_lan(world: World) -> None:
+    expect(world, EVERYTHING)
+    assert has_multicast_flag(world)
+    assert sysctl(world, "net.ipv4.conf.weave.rp_filter") == "0"
+    assert link_local_addresses(world)
+
+
+def test_host_without_an_address_gets_nothing_and_forwards_nothing(world: World) -> None:
+    assert link_local_addresses(world) == []
+    assert reached_from(world, LOCAL) == reached_from(world, REMOTE) == set()
+    assert world.weave("A", "dns-add", world.path(LOCAL), "-h", "a1.weave.local") == ""
+    lookup = ("dig", "+short", "+time=1", "@169.254.53.53", "a1.weave.local")
+    assert world.run(LOCAL, *lookup).strip() == world.address(LOCAL)
+
+
+@pytest.mark.parametrize("device", ["weave", "vxlan-6784"])
+def test_host_without_an_address_cannot_announce_itself(world: World, device: str) -> None:
+    with ipv6_sender(world, "A", device) as sock, pytest.raises(OSError, match=r"unreachable|Cannot assign"):
+        sock.sendto(b"mDNS", ("ff02::fb", PORT))
+
+
+def test_expose_and_hide_switch_at_once(world: World) -> None:
+    address = world.weave("A", "expose")
+    assert has_multicast_flag(world)
+    assert link_local_addresses(world)
+    assert world.observed_source(REMOTE, "A", address) == world.address(REMOTE)
+    assert_is_like_a_lan(world)
+    assert "ifalias" not in bridge(world)
+
+    world.weave("A", "hide")
+    assert reached_from(world, REMOTE) <= {"from 0.0.0.0"}
+    expect(world, set())
+
+
+def test_host_with_a_service_on_the_default_network_has_only_ipv4(world: World) -> None:
+    world.weave("A", *IMPORT)
+    eventually(lambda: bridge(world)["addr_info"], "the address for the service")
+    assert (has_multicast_flag(world), link_local_addresses(world)) == (False, [])
+    expect(world, IPV4 | THROUGH)
+    assert world.observed_source(REMOTE, "A", world.address("A", "weave")) == world.address(REMOTE)
+
+    world.weave("A", "expose")
+    assert_is_like_a_lan(world)
+
+
+@pytest.mark.parametrize("command", [IMPORT, ("expose",)], ids=["service", "expose"])
+def test_host_on_a_compose_network_accepts_no_connection_from_other_networks(
+    world: World, command: tuple[str, ...]
+) -> None:
+    world.weave("A", *command, "--network=shop_default")
+    eventually(lambda: bridge(world)["addr_info"], "the address in the network")
+    assert (has_multicast_flag(world), link_local_addresses(world)) == (False, [])
+    expect(world, IPV4 | THROUGH)
+    lan_address, gateway = world.lab.address("A", "lan"), "10.47.255.254"
+    world.run(REMOTE, "ip", "neighbour", "replace", gateway, "lladdr", bridge(world)["address"], "dev", "ethwe")
+    with world.route(REMOTE, lan_address, "via", gateway):
+        assert world.observed_source(REMOTE, "A", lan_address) == ""
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"ip address add {BY_HAND}/12 dev weave",
+        "sysctl net.ipv6.conf.weave.disable_ipv6=0 && ip address add fd00:7::1/64 dev weave",
+        "sysctl net.ipv6.conf.weave.disable_ipv6=0 && ip address add fe80::1/64 dev weave",
+    ],
+    ids=["IPv4", "IPv6", "link-local"],
+)
+def test_address_added_by_hand_opens_the_host_until_it_is_removed(world: World, script: str) -> None:
+    world.run("A", "sh", "-c", script)
+    try:
+        assert_is_like_a_lan(world)
+    finally:
+        world.run("A", "ip", "address", "del", *script.split()[-3:])
+    expect(world, set())
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "sysctl net.ipv6.conf.all.disable_ipv6=0",
+        "sysctl net.ipv4.conf.weave.rp_filter=0",
+        "nft flush ruleset",
+        "ip link del weave",
+    ],
+)
+def test_host_is_closed_again_after_another_program_has_opened_it(world: World, script: str) -> None:
+    world.run("A", *script.split())
+    eventually(lambda: "master weave" in world.run("A", "ip", "link", "show", "vxlan-6784"))
+    expect(world, set())
+    eventually_equal(lambda: world.run("A", "ip", "-6", "address", "show", "vxlan-6784"), "")
+
+
+class Versions:
+    """Two hosts that start with the previous release, which leaves every host on the overlay."""
+
+    def __init__(self, world: World, name: str, old_weave: str) -> None:
+        self.world, self.old_weave = world, old_weave
+        for host, peers in (("A", ()), ("B", (world.lab.address("A", "B"),))):
+            self.old(host, "launch", *OPTIONS, f"--nickname={host}", "--name", peer_name(name, host), *peers)
+        for container in (LOCAL, REMOTE):
+            self.old(container[0], "attach", world.path(container))
+
+    def old(self, host: str, *args: str) -> str:
+        return self._run(host, self.old_weave, *args)
+
+    def upgrade(self) -> None:
+        assert f" -> {VERSION}" in self._run("A", "weave", "upgrade", "--force")
+
+    def downgrade(self) -> None:
+        assert f"{VERSION} -> " in self.old("A", "upgrade", "--force")
+
+    def _run(self, host: str, *args: str) -> str:
+        result = self.world.lab.run(host, *args, timeout_s=SLOW_TIMEOUT_S)
+        assert result.returncode == 0, result.stderr
+        return result.stdout.strip()
+
+
+@pytest.fixture
+def versions(tmp_path: Path) -> Iterator[Versions]:
+    name = f"wnhv{os.getpid()}"
+    with quiet_lab(lab_text(name, launch=None)) as lab:
+        yield Versions(World(lab), name, released_weave(VERSION_0_16_0, tmp_path))
+
+
+def test_upgrade_closes_a_running_host_and_the_older_version_can_expose_it(versions: Versions) -> None:
+    world = versions.world
+    eventually_equal(lambda: reached_from(world, REMOTE), EVERYTHING)
+    with no_loss(world, REMOTE, world.address(LOCAL)):
+        versions.upgrade()
+        expect(world, set())
+        versions.downgrade()
+    address = versions.old("A", "expose")
+    assert world.observed_source(REMOTE, "A", address) == world.address(REMOTE)
+    assert has_multicast_flag(world)
+    eventually_equal(lambda: reached_from(world, REMOTE), IPV4 | THROUGH)
+
+    versions.upgrade()
+    assert_is_like_a_lan(world)
+
+
+@pytest.mark.parametrize(
+    ("command", "reached"), [(IMPORT, IPV4 | THROUGH), (("expose",), EVERYTHING)], ids=["service", "exposed"]
+)
+def test_host_with_an_address_stays_reachable_through_an_upgrade_and_back(
+    versions: Versions, command: tuple[str, ...], reached: set[str]
+) -> None:
+    world = versions.world
+    versions.old("A", *command)
+    eventually(lambda: world.run("A", "ip", "-4", "address", "show", "weave"), "the host's address")
+    with no_loss(world, REMOTE, world.address("A", "weave")):
+        versions.upgrade()
+        expect(world, reached)
+        assert has_multicast_flag(world) == (reached == EVERYTHING)
+        versions.downgrade()
+        eventually_equal(lambda: reached_from(world, REMOTE), reached)
+
+
+@contextmanager
+def no_loss(world: World, container: str, address: str) -> Iterator[None]:
+    eventually(lambda: world.try_to(container, "ping", "-c1", "-W1", address).returncode == 0)
+    pings = Pings(world.path(container), address, interval_s=0.01)
+    pings.begin()
+    try:
+        yield
+    finally:
+        pings.end()
+    assert pings.lost == 0
