@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
@@ -27,7 +28,6 @@ from adapters.shared.docker.unattached_containers import (
     off_network,
     our_networks,
 )
-from adapters.shared.http_client import exchange
 from core.defaults import DOCKER_ADDRESS
 from core.formats.numbers import whole_number
 
@@ -233,7 +233,8 @@ def _request(
     limit_s: float | None = None,
 ) -> bytes:
     try:
-        response = exchange(_checked(daemon), method, path, body, kind, timeout_s=limit_s, context=_tls(daemon))
+        local = _checked(daemon)
+        response = exchange_with_docker(local, method, path, body, kind, timeout_s=limit_s, context=_tls(daemon))
     except OSError as error:
         why = error.strerror or str(error) or "no response"
         text = f"cannot connect to Docker at {daemon}: {why.lower()}; start it, or set DOCKER_HOST to its address"

@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING
 from adapters.shared import http_message
 from adapters.shared.http_message import BAD as BAD
 from adapters.shared.http_message import NOT_FOUND as NOT_FOUND
-from adapters.shared.http_message import PIECE_SIZE, head_of, parse_response, read_response
+from adapters.shared.http_message import PIECE_SIZE, head_of, parse_field, parse_response, read_response
 from adapters.shared.http_message import Answer as Answer
 from adapters.shared.http_message import RequestError as RequestError
 
@@ -53,10 +53,7 @@ def exchange(
         else:
             connection.sendall(head)
             connection.sendfile(body)
-        raw = bytearray()
-        while len(raw) <= http_message.ANSWER_SIZE_MAX and (chunk := connection.recv(PIECE_SIZE)):
-            raw += chunk
-        return parse_response(bytes(raw), method)
+        return parse_response(_receive_to_end(connection), method)
 
 
 async def exchange_async(
@@ -70,15 +67,24 @@ async def exchange_async(
     context: ssl.SSLContext | None = None,
 ) -> Answer:
     """The asynchronous version of `exchange`. Cancelling it closes the connection. Raises: OSError."""
-    import asyncio
+    request = head_of(method, path, len(body), content_type) + body
+    return parse_response(await _round_trip(address, request, timeout_s, context), method)
 
-    async with asyncio.timeout(timeout_s):
-        reader, writer = await _open(address, context)
-        try:
-            writer.write(head_of(method, path, len(body), content_type) + body)
-            return parse_response(await _read_to_end(reader), method)
-        finally:
-            writer.transport.abort()
+
+def response_field(
+    address: str, path: str, name: bytes, *, timeout_s: float | None, context: ssl.SSLContext | None
+) -> str:
+    """Send a GET request, and return a header field of the response; empty if it is missing. Raises: OSError."""
+    with connected(address, timeout_s, context) as connection:
+        connection.sendall(head_of("GET", path, 0, ""))
+        return parse_field(_receive_to_end(connection), name)
+
+
+async def response_field_async(
+    address: str, path: str, name: bytes, *, timeout_s: float | None, context: ssl.SSLContext | None
+) -> str:
+    """The asynchronous version of `response_field`. Raises: OSError."""
+    return parse_field(await _round_trip(address, head_of("GET", path, 0, ""), timeout_s, context), name)
 
 
 async def lines(address: str, path: str, *, context: ssl.SSLContext | None = None) -> AsyncIterator[bytes]:
@@ -125,6 +131,25 @@ def connected(address: str, timeout_s: float | None = None, context: ssl.SSLCont
         raise
     connection.settimeout(timeout_s)
     return connection
+
+
+def _receive_to_end(connection: socket.socket) -> bytes:
+    raw = bytearray()
+    while len(raw) <= http_message.ANSWER_SIZE_MAX and (chunk := connection.recv(PIECE_SIZE)):
+        raw += chunk
+    return bytes(raw)
+
+
+async def _round_trip(address: str, request: bytes, timeout_s: float | None, context: ssl.SSLContext | None) -> bytes:
+    import asyncio
+
+    async with asyncio.timeout(timeout_s):
+        reader, writer = await _open(address, context)
+        try:
+            writer.write(request)
+            return await _read_to_end(reader)
+        finally:
+            writer.transport.abort()
 
 
 async def _open(address: str, context: ssl.SSLContext | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

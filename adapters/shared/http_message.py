@@ -162,13 +162,17 @@ def parse_response(raw: bytes, method: str) -> Answer:
     """Parse a complete response to a request with that method. Raises: HeadError."""
     if len(raw) > ANSWER_SIZE_MAX:
         raise HeadError(f"the response has more than {ANSWER_SIZE_MAX} bytes")
-    end = head_end(raw)
-    if not end:
-        raise HeadError("the server did not respond with HTTP" if raw else "no response")
+    end = _end_of_response_head(raw)
     response = read_response(raw[:end], method)
     if response.length not in (CLOSE, len(raw) - end):
         raise HeadError("the response is truncated")
     return response.status, raw[end:]
+
+
+def parse_field(raw: bytes, name: bytes) -> str:
+    """Return a field (lower case) of a response to a GET request; empty if it is missing. Raises: HeadError."""
+    response = read_response(raw[: _end_of_response_head(raw)], "GET")
+    return (response.head.field(name) or b"").decode("latin-1")
 
 
 def head_end(data: bytes | bytearray) -> int:
@@ -206,6 +210,13 @@ def read_response(raw: bytes, method: str) -> Response:
     kind = (head.field(b"content-type") or b"").partition(b";")[0].strip().lower().decode("latin-1")
     # Container logs have the same media types but normal framing, and do not hijack the connection.
     return Response(head, status, length, length == CLOSE and status == 200 and kind in STREAMS)
+
+
+def _end_of_response_head(raw: bytes) -> int:
+    end = head_end(raw)
+    if not end:
+        raise HeadError("the server did not respond with HTTP" if raw else "no response")
+    return end
 
 
 def _head(raw: bytes) -> Head:

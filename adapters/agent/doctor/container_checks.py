@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from adapters.shared.agent_client import RouteNotFound, send_request
+from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.client import DockerError, Missing, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGED, Get, off_network
-from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.problems import TIMEOUT_S
 from core.containers.workload_labels import DEFAULT, policy_labels, policy_namespace
@@ -49,7 +49,7 @@ def _docker(control: Path, proxy: ProxyOptions, *, has_proxy: bool) -> Iterator[
     """Yield containers that are unintentionally unattached or lack labels, and published ports that are closed."""
 
     def get(path: str) -> Any:  # JSON of any kind
-        response = exchange(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
+        response = exchange_with_docker(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
         return json.loads(checked(path, response))
 
     strays = off_network(get, _attached(control))

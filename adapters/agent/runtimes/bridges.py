@@ -21,10 +21,10 @@ from typing import Any, Protocol
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni import install as cni
 from adapters.agent.runtimes.netavark import install as podman
+from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.client import DockerError, checked
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.socket_activation import SocketHolders
-from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.events import Event, KernelChanged
 from core.kernel.scope import HOST_SCOPE
@@ -113,7 +113,7 @@ def docker_bridges(options: ProxyOptions) -> list[str]:
         return []
     try:
         context = tls_contexts(options)[1]
-        response = exchange(options.docker, "GET", "/networks", timeout_s=DOCKER_TIMEOUT_S, context=context)
+        response = exchange_with_docker(options.docker, "GET", "/networks", timeout_s=DOCKER_TIMEOUT_S, context=context)
         networks = [network for network in json.loads(checked("/networks", response)) if network["Driver"] == "bridge"]
         return [
             (network.get("Options") or {}).get(BRIDGE_NAME_OPTION, f"br-{network['Id'][:12]}") for network in networks

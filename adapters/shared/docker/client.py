@@ -1,8 +1,8 @@
 """An asynchronous Docker Engine API client for the proxy and the plugin.
 
-Request paths are unversioned, so the daemon uses its newest API version, and only fields that exist in all versions are
-read. The CLI has a blocking client of its own (`adapters/command/docker_queries.py`). The CLI's code imports this
-module too, so it must use only the standard library.
+Requests name the daemon's newest API version (`api_version.py`). The CLI has a blocking client of its own
+(`adapters/command/docker_queries.py`). The CLI's code imports this module too, so it must use only the standard
+library.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
 
+from adapters.shared.docker.api_version import versioned_path
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import BAD, NOT_FOUND, Answer, RequestError, exchange_async, lines
@@ -226,7 +227,8 @@ class Docker:
         await self._check_running()
         query = quote(json.dumps({"type": kinds, "event": actions}))
         try:
-            async for line in lines(self.address, f"/events?filters={query}", context=self._context):
+            path = await self._versioned(f"/events?filters={query}")
+            async for line in lines(self.address, path, context=self._context):
                 yield _event(line)
         except OSError as error:
             raise self._unreachable(error) from error
@@ -251,8 +253,9 @@ class Docker:
         data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
         await self._check_running()
         try:
+            versioned = await self._versioned(path)
             response = await exchange_async(
-                self.address, method, path, data, kind, timeout_s=self._timeout_s, context=self._context
+                self.address, method, versioned, data, kind, timeout_s=self._timeout_s, context=self._context
             )
         except OSError as error:
             raise self._unreachable(error) from error
@@ -261,6 +264,9 @@ class Docker:
             return json.loads(raw) if raw else None
         except ValueError as error:
             raise DockerError(0, f"Docker's response to {path} is not valid JSON: {error}") from error
+
+    async def _versioned(self, path: str) -> str:
+        return await versioned_path(self.address, path, timeout_s=self._timeout_s, context=self._context)
 
     async def _check_running(self) -> None:
         """Raise DaemonStopped if `only_if_running` is set and a request would socket-activate the daemon."""

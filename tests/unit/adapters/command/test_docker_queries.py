@@ -75,10 +75,11 @@ def test_error_or_malformed_response_raises_a_docker_error(
         listener.listen()
 
         def serve() -> None:
-            connection, _ = listener.accept()
-            connection.recv(65_536)
-            connection.sendall(response)
-            connection.close()
+            for reply in (b"HTTP/1.1 200 OK\r\nApi-Version: 1.41\r\n\r\nOK", response):
+                connection, _ = listener.accept()
+                connection.recv(65_536)
+                connection.sendall(reply)
+                connection.close()
 
         thread = threading.Thread(target=serve)
         thread.start()

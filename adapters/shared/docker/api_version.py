@@ -1,0 +1,48 @@
+"""Sends requests to the Docker daemon with the API version that it offers, because unversioned paths are deprecated.
+
+The daemon is asked before each request. A remembered version would be refused after an upgrade or a downgrade of
+Docker, and asking costs less than a millisecond. Its newest version is used, so read only fields that all versions
+have.
+
+Source: "Versioning" in the Docker Engine API's specification.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import IO, TYPE_CHECKING
+
+from adapters.shared.http_client import Answer, exchange, response_field, response_field_async
+
+if TYPE_CHECKING:
+    import ssl
+
+PING, FIELD = "/_ping", b"api-version"
+VERSION = re.compile(r"[0-9]{1,4}\.[0-9]{1,4}")
+
+
+def exchange_with_docker(
+    address: str,
+    method: str,
+    path: str,
+    body: bytes | IO[bytes] = b"",
+    content_type: str = "",
+    *,
+    timeout_s: float | None = None,
+    context: ssl.SSLContext | None = None,
+) -> Answer:
+    """Send a request as `exchange` does, with the daemon's version in its path. Raises: OSError."""
+    offered = response_field(address, PING, FIELD, timeout_s=timeout_s, context=context)
+    return exchange(
+        address, method, _versioned(path, offered), body, content_type, timeout_s=timeout_s, context=context
+    )
+
+
+async def versioned_path(address: str, path: str, *, timeout_s: float, context: ssl.SSLContext | None) -> str:
+    """Return a path with the version that the daemon offers now. Raises: OSError."""
+    return _versioned(path, await response_field_async(address, PING, FIELD, timeout_s=timeout_s, context=context))
+
+
+def _versioned(path: str, offered: str) -> str:
+    """A filtering proxy in front of the daemon may refuse the ping, and still allow the request."""
+    return f"/v{offered}{path}" if VERSION.fullmatch(offered) else path
