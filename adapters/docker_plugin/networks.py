@@ -20,15 +20,13 @@ from typing import Any
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
-from adapters.shared.docker.networks import DNS, FALSE, TRUE, network_of
+from adapters.shared.docker.networks import DNS, FALSE, MULTICAST, TRUE, network_of
 from core.defaults import DNS_SERVER_SUBNET, DOCKER_NETWORK
 from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
-MULTICAST = "works.weave.multicast"
-"""The network option that adds a multicast route to containers."""
 GENERIC = "com.docker.network.generic"
 NETWORKS_MAX = 4_096
 """More networks than Docker can have."""

@@ -17,6 +17,7 @@ from tests.docs.home_network import ACME, ADDRESSES, SERVER, HomeNetwork, home_n
 from tests.docs.tutorial_reader import follow
 from tests.support import debian_root
 from tests.support.applications import applications_image
+from tests.support.busybox import busybox_image
 from tests.support.docker_host import eventually
 
 pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
@@ -43,6 +44,11 @@ for number, sock in enumerate(players):
 print(json.dumps([sock.recv(65535).decode().split() for sock in players]))
 """
 """All players send at once, up to 3,800 bytes each. They keep their ports, so each run continues the same flows."""
+STAND_INS = {
+    "home1": ("ghcr.io/home-assistant/home-assistant:stable", ["sleep", "100000"]),
+    "home2": ("eclipse-mosquitto", ["sh", "-c", "echo broker >/index.html; exec busybox httpd -f -p 1883 -h /"]),
+}
+"""By host, the name and the command of an image that stands in for Home Assistant, and of one for its broker."""
 
 
 @pytest.fixture
@@ -60,6 +66,10 @@ def network(tmp_path: Path) -> Iterator[HomeNetwork]:
             host("docker", "import", f"--change=CMD {command}", "-", "example/game", data=image)
         redis = '--change=CMD ["redis-server", "--protected-mode", "no"]'
         network.hosts["home1"]("docker", "import", redis, "-", "redis", data=image)
+        for name, (title, command) in STAND_INS.items():
+            network.hosts[name](
+                "docker", "import", f"--change=CMD {json.dumps(command)}", "-", title, data=busybox_image()
+            )
         yield network
 
 
@@ -72,14 +82,16 @@ def test_recipes_work_from_behind_a_nat_through_a_move_and_reboots(network: Home
         if "redis-cli" in example.text:
             network.shells["home2"].run(f'redis-cli() {{ chroot {debian_root.applications()} redis-cli "$@"; }}')
         follow(example, network)
-        if "service export" in example.text:
+        if "service export game" in example.text:
             _check_players(network, "home1")
+        if "service export mqtt" in example.text:
+            _check_broker(network)
         if "home2=server" in example.text:
             _check_that_the_game_returns(network)
         if "docker compose up" in example.text:
             _check_nas(network)
 
-    network.hosts[SERVER]("weave", "service", "rm", "game", "nas")
+    network.hosts[SERVER]("weave", "service", "rm", "game", "nas", "mqtt")
     remains = "ip -4 -o addr show dev weave; nft list tables | grep -E 'weave-(edge|services)' || :"
     eventually(lambda: not any(host("sh", "-c", remains) for host in network.hosts.values()), "no address or rule")
 
@@ -107,6 +119,12 @@ def _check_that_the_game_returns(network: HomeNetwork) -> None:
     for name in ("home2", SERVER):
         network.reboot(name)
         _check_players(network, "home2")
+
+
+def _check_broker(network: HomeNetwork) -> None:
+    home, fetch = network.hosts["home1"], ("busybox", "timeout", "2", "busybox", "wget", "-qO-", "-Y", "off")
+    eventually(lambda: home.try_run("docker", "exec", "house-hub-1", *fetch, "localhost:1883").stdout == "broker\n")
+    assert network.hosts["home2"](*fetch, f"{ADDRESSES['home1']}:1883") == "broker"
 
 
 def _start_nas(network: HomeNetwork) -> None:

@@ -9,19 +9,26 @@ from adapters.command.compose.config import Fields
 from adapters.command.compose.override import NO_IPAM
 from adapters.command.compose.project import Project, listed
 from adapters.command.compose.situation import Situation
-from adapters.shared.docker.networks import DRIVERS, NAMED_DRIVER
+from adapters.shared.docker.networks import DRIVERS, NAMED_DRIVER, has_multicast
 
 OWN_SETTINGS = {"driver": NAMED_DRIVER, "ipam.driver": NO_IPAM}
 """What a conversion sets."""
 
 
 def replaced(project: Project, converted: Collection[str], situation: Situation) -> list[str]:
-    """Return the names of the existing networks that have the wrong driver, given the keys of the converted ones."""
+    """Return the names of the existing networks that have the wrong driver, or multicast against the user's files.
+
+    `converted` has the keys of the converted ones. Older versions of Compose would keep a network with other options.
+    """
     names = []
     for key, network in project.networks.items():
         existing = situation.networks.get(network.name)
         is_wanted = key in converted or network.driver == NAMED_DRIVER
-        if existing and not network.is_external and (existing.driver == NAMED_DRIVER) != is_wanted:
+        if not existing or network.is_external:
+            continue
+        options = project.config["networks"][key].get("driver_opts") or {}
+        loses_multicast = is_wanted and has_multicast(existing.options) and not has_multicast(options)
+        if (existing.driver == NAMED_DRIVER) != is_wanted or loses_multicast:
             names.append(network.name)
     return names
 

@@ -5,7 +5,8 @@ Source: compose-go, types/types.go.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from adapters.command.compose.config import Fields
@@ -30,6 +31,8 @@ class Port:
     published: str
     host_address: str
     """Empty for the daemon's default."""
+    target: str
+    protocol: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,10 @@ class Service:
     environment: Mapping[str, str]
     log_options: tuple[str, ...]
     """The values of the log driver's options."""
+    arguments: tuple[str, ...]
+    """Its entrypoint and command, as far as the Compose files set them."""
+    host_aliases: tuple[str, ...]
+    """The names that `extra_hosts` maps to `host-gateway`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +169,7 @@ def _service(fields: Fields, default_image: str, volumes: Mapping[str, Volume]) 
             key: tuple((endpoint or {}).get("aliases", ())) for key, endpoint in _section(fields, "networks").items()
         },
         links=tuple(fields.get("links", ())),
-        ports=tuple(Port(str(port.get("published", "")), port.get("host_ip", "")) for port in fields.get("ports", ())),
+        ports=tuple(map(_port, fields.get("ports", ()))),
         depends_on={
             name: Dependency(dependency["condition"], dependency.get("required", True))
             for name, dependency in _section(fields, "depends_on").items()
@@ -171,7 +178,26 @@ def _service(fields: Fields, default_image: str, volumes: Mapping[str, Volume]) 
             name: unescaped(value) for name, value in _section(fields, "environment").items() if value is not None
         },
         log_options=tuple(map(str, _section(_section(fields, "logging"), "options").values())),
+        arguments=(*_words(fields.get("entrypoint")), *_words(fields.get("command"))),
+        host_aliases=tuple(_host_aliases(fields.get("extra_hosts") or ())),
     )
+
+
+def _port(fields: Fields) -> Port:
+    published, target = (str(fields.get(key, "")) for key in ("published", "target"))
+    return Port(published, fields.get("host_ip", ""), target, fields.get("protocol", "tcp"))
+
+
+def _words(command: str | Sequence[str] | None) -> Iterable[str]:
+    return [command] if isinstance(command, str) else map(str, command or ())
+
+
+def _host_aliases(extra_hosts: Fields | Sequence[str]) -> Iterator[str]:
+    """Depending on its version, Compose prints a mapping, or a list of `NAME:ADDRESS` or of `NAME=ADDRESS`."""
+    entries = (f"{name}={it}" for name, it in extra_hosts.items()) if isinstance(extra_hosts, Mapping) else extra_hosts
+    for entry in entries:
+        if alias := re.fullmatch("(.+)[:=]host-gateway", entry):
+            yield alias[1]
 
 
 def _mount(fields: Fields, volumes: Mapping[str, Volume]) -> Mount:

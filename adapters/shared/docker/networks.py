@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from adapters.shared.docker.container import Json
@@ -13,6 +13,8 @@ DRIVERS = ("weave", NAMED_DRIVER, "weavemesh")
 """The names of the plugin's network drivers."""
 DNS = "works.weave.dns"
 """The network option that, if false, leaves DNS to Docker alone: containers get no relay."""
+MULTICAST = "works.weave.multicast"
+"""The network option that adds a multicast route to containers."""
 RANGE_ADVICE = (
     "run 'weave set --network-range CIDR' on all hosts, with a range that none of them uses; a network keeps its "
     "subnet while any host has a container in it, so then run 'docker compose down' (or stop those containers) on all "
@@ -69,3 +71,8 @@ def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:
 def is_ours(network: Json, drivers: Collection[str] = DRIVERS) -> bool:
     """Return whether a network, as Docker lists or inspects it, uses the plugin."""
     return network.get("Driver") in drivers
+
+
+def has_multicast(options: Mapping[str, object]) -> bool:
+    """Return whether a network of the driver `weavenet` with these options gives its containers a multicast route."""
+    return str(options.get(MULTICAST, "")) not in FALSE

@@ -95,7 +95,7 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
     name, mode = shlex.quote(inspected.name), inspected.network_mode or "default"
     attach = f"run 'weave attach {name}'"
     if mode == "host":
-        return "it uses the host's network", "run 'weave expose' to put the host on the network", True
+        return "it uses the host's network", _host_network_remedy(inspected.compose_project), True
     if "WEAVE_CIDR=none" in inspected.env:
         return "it was created with WEAVE_CIDR=none", attach, True
     if mode == DOCKER_NETWORK:
@@ -116,6 +116,14 @@ def _reason(inspected: DockerContainer, *, uses_proxy: bool) -> tuple[str, str, 
         why += ", and without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"
         connect += f"; or {attach} ('weave set --all-containers' attaches all such containers)"
     return why, connect, False
+
+
+def _host_network_remedy(project: str) -> str:
+    """A bare `weave expose` joins only the network `weave`, which the services of a project are rarely on."""
+    if not project:
+        return "run 'weave expose' to put the host on the network, with '--network NAME' for a Compose network"
+    export = f"weave service export NAME PORT --network {shlex.quote(f'{project}_default')} --to SERVICE:PORT"
+    return f"for it to reach another service at localhost, run '{export}' here, with that service's network and port"
 
 
 def _is_left_to_runtime(inspected: DockerContainer) -> bool:

@@ -212,3 +212,21 @@ def test_service_on_a_lan_is_told_that_it_loses_its_ports(joined: str, ports: li
     config = {"services": {"dns": {"networks": joined.split(), "ports": ports}}, "networks": networks}
     notes = override_of(config, {"outer": "ipvlan"}).notes
     assert any("no longer publishes the ports of dns" in note for note in notes) == is_noted
+
+
+@pytest.mark.parametrize(
+    ("joined", "networks"),
+    [
+        ("default lan", "default"),
+        ("default inner outer", "default, inner"),
+        ("quiet lan", ""),
+        ("default inner", ""),
+        ("lan", ""),
+    ],
+)
+def test_service_on_a_lan_is_told_how_to_keep_its_discovery(joined: str, networks: str) -> None:
+    quiet = {"driver_opts": {"works.weave.multicast": "false"}}
+    defined = {"lan": {"driver": "macvlan"}, "outer": {"external": True}, "inner": {"internal": True}, "quiet": quiet}
+    config = {"services": {"hub": {"networks": joined.split()}}, "networks": defined}
+    notes = [note for note in override_of(config, {"outer": "ipvlan"}).notes if note.startswith("multicast from hub")]
+    assert [note.rpartition(": ")[2] for note in notes] == ([networks] if networks else [])
