@@ -5,11 +5,12 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from adapters.shared.options.values import SettingsError
+from core.config import Config
 
 DIRECTORY_MODE = 0o750
 
@@ -21,6 +22,10 @@ class DiscoveryOptions(FeatureOptions):
     prefixes: tuple[str, ...]
     """Labels whose keys begin with one of these are shared."""
     socket: Path
+
+    def adapted(self, config: Config) -> Config:
+        """Let the other hosts know that this one shares labels."""
+        return replace(config, label_prefixes=self.prefixes)
 
     def directories(self) -> Iterable[str]:
         """Create and return the directory of the socket."""

@@ -1,0 +1,60 @@
+"""Tests which hosts a reverse proxy's host names as sharing no labels."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.facts.keys import container_key, inventory_key
+from core.facts.types import InventoryRecord, put
+from core.views.label_sharing import label_sharing_notices
+from crdt.fact import Fact
+from tests.sim.sites import ANN, BOB, TWO_HOMES, VPS, network_of, reconfigure, replica_of, status_of
+from tests.unit.core.golden.record import CONTAINER
+from tests.unit.sim.watched import SimulatedNetwork
+
+PREFIXES = ("traefik.", "caddy")
+
+
+def restart(network: SimulatedNetwork, host: int, **changes: object) -> None:
+    reconfigure(network, host, **changes)
+    network.wait(20_000)
+
+
+def notices(network: SimulatedNetwork) -> list[str]:
+    return [it.text for it in label_sharing_notices(status_of(network, VPS), replica_of(network, VPS).facts)]
+
+
+def test_hosts_are_named_until_they_share_labels_too() -> None:
+    network = network_of(TWO_HOMES)
+    network.wait(20_000)
+    assert notices(network) == []
+    restart(network, VPS, label_prefixes=PREFIXES)
+    assert notices(network) == [
+        "these hosts share no labels, so a reverse proxy does not find their containers: ann, bob; "
+        "on each that runs containers for the proxy, run: weave set --share-labels traefik.,caddy"
+    ]
+    restart(network, ANN, label_prefixes=PREFIXES)
+    assert "containers: bob;" in notices(network)[0]
+    restart(network, BOB, label_prefixes=PREFIXES)
+    assert notices(network) == []
+
+
+@pytest.mark.parametrize(
+    ("container", "is_named"),
+    [({"sharing": ""}, True), ({"sharing": "unlabelled"}, False), ({"sharing": "", "state": "stopped"}, False)],
+)
+def test_host_of_an_earlier_version_is_judged_by_its_running_containers(container: dict, is_named: bool) -> None:
+    network = network_of(TWO_HOMES[:2])
+    network.wait(20_000)
+    restart(network, VPS, label_prefixes=PREFIXES)
+    restart(network, ANN, version="0.16.0")
+    assert notices(network) == []
+    changes = (
+        put(inventory_key(), InventoryRecord("0.16.0")),
+        put(container_key("c7"), replace(CONTAINER, **container)),
+    )
+    facts = [Fact(seq, item.key, item.kind, item.body) for seq, item in enumerate(changes, 1_000)]
+    replica_of(network, VPS).facts.absorb(replica_of(network, ANN).facts.me, facts)
+    assert bool(notices(network)) == is_named
