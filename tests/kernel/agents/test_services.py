@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
+import re
+import shlex
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -15,7 +19,7 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.kernel.agents.services_lab import Poller, World, exchange, lab_text
 from tests.support.marks import NEEDS_PRIVILEGES
-from tests.support.waiting import eventually_equal
+from tests.support.waiting import eventually, eventually_equal
 
 pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnv{os.getpid()}"
@@ -175,3 +179,25 @@ def test_reset_removes_service_ports_only_on_that_host(world: World) -> None:
         world.weave("B", "service", "rm", "web")
         eventually_equal(lambda: world.query("out", host_ips[1], 80), "")
         world.lab.launch("A")
+
+
+def test_export_at_a_terminal_names_its_addresses_and_a_policy_that_blocks_its_clients(
+    world: World, tmp_path: Path
+) -> None:
+    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "closed"}}
+    (tmp_path / "policy").write_text(json.dumps({**head, "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}}))
+    world.weave("A", "policy", "apply", str(tmp_path / "policy"))
+    export = ("weave", "service", "export", "web", "8080", "--on=B", f"--to={world.address('C.c1')}:8000")
+    address = world.lab.address("B", "out")
+    with world.serve("C.c1", 8000):
+        try:
+            piped = world.try_to("A", *export)
+            assert (piped.returncode, piped.stdout, piped.stderr) == (0, "", "")
+            eventually(lambda: "note: a network policy denies" in world.weave("A", "service", "ls"))
+            output = world.run("A", "script", "-qec", shlex.join(export), "/dev/null")
+            assert re.search(rf"^  B: .*{re.escape(address)}\b", output, re.MULTILINE)
+            assert "note: a network policy denies the connections that B forwards" in output
+            assert world.query("out", address, 8080) == ""
+        finally:
+            world.weave("A", "policy", "rm", "closed")
+        world.wait_until_served_by(("C.c1",), "out", address, 8080)

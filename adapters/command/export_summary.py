@@ -1,0 +1,45 @@
+"""Tells the user at a terminal where a new export is open, and what `weave service ls` would say against it."""
+
+from __future__ import annotations
+
+import json
+import time
+from typing import Any
+
+from adapters.command.common import send_request_raw
+from adapters.shared.agent_client import AgentError, RouteNotFound
+from adapters.shared.command_line import is_terminal, print_stderr, warn
+from adapters.shared.http_message import quoted
+
+SETTLE_S = 5.0
+"""How long to wait for the first health checks, and for the exporting hosts to take their overlay addresses."""
+POLL_S = 0.25
+
+
+def summarise_export(name: str, warnings: str) -> None:
+    """Print the addresses, and then the problem and the notes that are not among the `warnings` printed so far."""
+    if not is_terminal():
+        return
+    try:
+        reach = _fetch(name)
+        print_stderr("\n".join(reach["Lines"]))
+        deadline_s = time.monotonic() + SETTLE_S
+        while not reach["IsSettled"] and time.monotonic() < deadline_s:
+            time.sleep(POLL_S)
+            reach = _fetch(name)
+    except RouteNotFound:
+        # The agent is older than this command.
+        return
+    except AgentError as error:
+        warn(f"{name} is exported, but its state is unknown: {error}; see 'weave service ls'")
+        return
+    if reach["Problem"]:
+        print_stderr(f"! {reach['Problem']}")
+    for note in reach["Notes"]:
+        if note not in warnings:
+            print_stderr(f"note: {note}")
+
+
+def _fetch(name: str) -> dict[str, Any]:  # JSON; see `adapters/agent/http/service_text.py`
+    reach: dict[str, Any] = json.loads(send_request_raw("GET", f"/services/{quoted(name)}/reach"))
+    return reach
