@@ -152,7 +152,8 @@ def test_ring_older_than_the_window_is_kept_and_the_alarm_names_the_likely_cause
 def test_ring_configured_with_ipalloc_init_is_kept_and_raises_an_alarm() -> None:
     network = reinstalled(seed=SeedMode("consensus", count=1))
     reconnect(network)
-    assert "launched with different --ipalloc-init" in network.shows(H1, "alarms")[0]
+    assert "launched with different --ipalloc-init" in network.shows(H0, "alarms")[0]
+    assert "very first addresses while they were apart" in network.shows(H1, "alarms")[0]
 
 
 def test_ring_that_another_host_has_joined_is_kept_and_raises_an_alarm() -> None:
