@@ -301,7 +301,7 @@ def _load(path: Path) -> Scenario:
 
 def _write(path: Path, scenario: Scenario) -> None:
     try:
-        path.write_text(dump(scenario), encoding="utf-8", errors=UNWRITABLE)
+        path.write_text(dump(scenario, omits_defaults=True), encoding="utf-8", errors=UNWRITABLE)
     except OSError as error:
         raise Failure(f"cannot write {path}: {error.strerror}") from error
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import is_dataclass, replace
+from dataclasses import fields, is_dataclass, replace
 from typing import Any, TypeVar, cast, get_args
 
 from core.formats.parse_errors import parse_error_text
@@ -38,10 +38,15 @@ class ScenarioError(Exception):
     """A file or a script has an invalid scenario. The message names the field and the reason."""
 
 
-def dump(scenario: Scenario) -> str:
+def dump(scenario: Scenario, *, omits_defaults: bool = False) -> str:
     """Serialize a scenario as JSON, with one step per line."""
-    head = json.dumps({"format": FORMAT, **_settings_record(scenario)}, indent=1, ensure_ascii=False)
-    lines = ",\n".join(f"  {json.dumps(_step_record(step), ensure_ascii=False)}" for step in scenario.steps)
+    settings, steps = _settings_record(scenario), [_step_record(step) for step in scenario.steps]
+    if omits_defaults:
+        settings = _without_defaults(settings, scenario)
+        settings["hosts"] = [_without_defaults(_plain(host), host) for host in scenario.hosts]
+        steps = [_without_defaults(_step_record(step), step.action) for step in scenario.steps]
+    head = json.dumps({"format": FORMAT, **settings}, indent=1, ensure_ascii=False)
+    lines = ",\n".join(f"  {json.dumps(step, ensure_ascii=False)}" for step in steps)
     return f'{head[:-2]},\n "steps": [\n{lines}\n ]\n}}\n'
 
 
@@ -202,6 +207,12 @@ def _settings_record(scenario: Scenario) -> dict[str, object]:
     scenario = replace(scenario, seed=str(scenario.seed))
     names = (name for name in field_types(Scenario) if name not in ("steps", "may_skip"))
     return {name: _plain(getattr(scenario, name), field_types(Scenario)[name]) for name in names}
+
+
+def _without_defaults(record: dict[str, object], original: Any) -> dict[str, object]:
+    """Return the record of a dataclass without the fields that have their default. Any: any dataclass."""
+    defaults = [field.name for field in fields(original) if getattr(original, field.name) == field.default]
+    return {name: value for name, value in record.items() if name not in defaults}
 
 
 def _plain(value: object, hint: object = None) -> Any:

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from sim.run import Run, checked
 from sim.scenario import Scenario
-from sim.shrink import RUNS_MAX, Shrunk, kind_of, shrink
+from sim.shrink import RUNS_MAX, Shrunk, Symptom, shrink
 
 QUICK_SETTLE_US = 90_000_000
 """Enough for held links and most dials. A candidate that converges later only seems to fail, until it is confirmed."""
@@ -49,8 +49,12 @@ def shrink_failure(
         return violations.get(candidate) or judge(candidate, QUICK_SETTLE_US)
 
     scenario = replace(scenario, may_skip=True)
-    kind = kind_of(really(scenario))
-    if kind not in LIVENESS:
+    symptom = Symptom.of(really(scenario), scenario)
+
+    def recurs(candidate: Scenario) -> bool:
+        return symptom.recurs_in(Symptom.of(really(candidate), candidate))
+
+    if symptom.kind not in LIVENESS:
         return shrink(scenario, really, runs_max=runs_max, watch=watch)
     improvements = [scenario]
 
@@ -59,9 +63,9 @@ def shrink_failure(
         watch(shrunk)
 
     small = shrink(scenario, quickly, runs_max=runs_max, watch=note)
-    if kind_of(really(small.scenario)) == kind:
+    if recurs(small.scenario):
         return replace(small, violation=really(small.scenario))
     # The search has strayed to a network that is merely slow. It resumes from a scenario that really fails.
-    strayed = bisect_left(improvements, True, key=lambda candidate: kind_of(really(candidate)) != kind)
+    strayed = bisect_left(improvements, True, key=lambda candidate: not recurs(candidate))
     rest = shrink(improvements[strayed - 1], really, runs_max=runs_max - small.runs, watch=watch)
     return replace(rest, runs=small.runs + rest.runs)

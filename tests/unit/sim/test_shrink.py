@@ -114,6 +114,23 @@ def test_candidate_that_violates_a_different_invariant_is_rejected() -> None:
     assert kind_of(shrunk.violation) == "I2", "though I8 would be smaller"
 
 
+def test_candidate_that_violates_the_same_invariant_in_another_way_is_rejected() -> None:
+    def judge(scenario: Scenario) -> str:
+        name, kills = scenario.hosts[0].nickname, sum(isinstance(step.action, Kill) for step in scenario.steps)
+        return f"I8: {name} has no route; " + (f"{name} still waits for 7 s" if kills else "a link is down")
+
+    def only_waits(scenario: Scenario) -> str:
+        return "I8: " + judge(scenario).partition("; ")[2] if len(scenario.steps) > 1 else judge(scenario)
+
+    shrunk = shrink(replace(SCENARIO, steps=(Step(1_000, Kill(HostIndex(0))), Step(2_000, Heal()))), only_waits)
+    assert [type(step.action) for step in shrunk.scenario.steps] == [Kill]
+    assert "h0 still waits" in shrunk.violation, "the hosts are renamed, and further problems may appear"
+
+
+def test_allowances_are_kept() -> None:
+    assert shrink(replace(SCENARIO, allow=("two-rings",)), Oracle()).scenario.allow == ("two-rings",)
+
+
 def test_shrinking_a_passing_scenario_raises_an_error() -> None:
     with pytest.raises(NoViolationError):
         shrink(SCENARIO, lambda _: "")
