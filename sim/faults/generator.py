@@ -35,15 +35,17 @@ class Schedule:
         self._planned = 0
         self.serials: Counter[str] = Counter()
         """The last serial number of each kind. All generators share them, so that no name is used twice."""
+        self.earliest_ms = 0
+        """Choices that are scheduled from now on run no earlier than this."""
 
     def plan(self, at_ms: int, choice: Choice) -> None:
         """Schedule a choice."""
         self._planned += 1
-        heapq.heappush(self._heap, (at_ms, self._planned, choice))
+        heapq.heappush(self._heap, (max(at_ms, self.earliest_ms), self._planned, choice))
 
     def every(self, first_ms: int, span_ms: tuple[int, int], entropy: random.Random, choice: Choice) -> None:
         """Schedule a choice repeatedly, at random intervals."""
-        at_ms = first_ms + entropy.randint(*span_ms)
+        at_ms = max(first_ms, self.earliest_ms) + entropy.randint(*span_ms)
 
         def decide() -> Iterator[Action]:
             self.every(at_ms, span_ms, entropy, choice)
