@@ -26,6 +26,7 @@ from core.formats.lists import first_items
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
 from core.types import utc_text
+from core.views.departed_hosts import without_departed
 from core.views.past_status import Past
 from core.views.status import Status
 from core.views.why.evidence import NOT_LIVE, LiveState
@@ -93,6 +94,9 @@ def at(
             facts = learnt(history, history_search_terms(argument, past_view), until=state.number)
             return _headline(state, "") + formatted(explain(argument, past_view, facts), form)
         status = past_view.describe()
+        # A service may still name a host that has departed, so that host's nickname is needed.
+        if (what, argument) != ("status", "services"):
+            status = without_departed(status, past_view.context.facts)
         if what == "status" and argument in PARTS:
             return _headline(state, UNKNOWN.get(argument, "")) + PARTS[argument](status)
         if what == "ps":
