@@ -295,7 +295,8 @@ def connected_pair(path: Path) -> HistoryWriter:
     writer.write(1, ME, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)), link_to(OTHER))
     mail = NameRecord("c", "mail.weave.local.", ADDRESS, -1, reason_of("dns-add"), DAY_MS)
     bob = put(peer_key(), PeerRecord("bob", "0.1.0", 6783, 0))
-    writer.write(2, OTHER, bob, link_to(ME), put(f"dns/mail.weave.local./c/{ADDRESS:x}", mail))
+    home = put(home_key(), HomeRecord("", ""))
+    writer.write(2, OTHER, bob, home, link_to(ME), put(f"dns/mail.weave.local./c/{ADDRESS:x}", mail))
     return writer
 
 

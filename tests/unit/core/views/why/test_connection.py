@@ -8,11 +8,14 @@ from dataclasses import replace
 import pytest
 
 from core.containers.description import PAUSED, READY, UNHEALTHY
+from core.effects import Ok
 from core.events import NameAdd, PolicyExplain, PolicySet, ServiceSet
+from core.health.link_quality import LinkQuality
 from core.types import Instant, cidr_of
 from core.views.why import connection
 from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
+from tests.unit.core.playbook import HIGH
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.policy_report.shop import GATEWAY
 
@@ -330,3 +333,17 @@ def test_import_on_another_network_names_the_option() -> None:
     assert advice in shop.why(target="nas")
     shop.run(shop.vps, "plain", "weave")
     assert "--network" not in shop.vps.command(ServiceSet("api", "import", "", (), ("192.0.2.7:80",), ""))
+
+
+def test_replica_behind_a_lossy_link_is_the_one_that_is_explained() -> None:
+    shop = Shop()
+    shop.web()
+    shop.run(shop.home, "shop-web-2")
+    shop.run(shop.vps, "shop-db-1", state=UNHEALTHY)
+    shop.wait()
+    snapshot = shop.vps.replica.snapshot(Instant(shop.vps.book.now_ms, 0))
+    reported = replace(snapshot.reported, link_quality={HIGH: LinkQuality(9_000, 0.2, is_loss_lasting=True)})
+    reply = connection.explain_connection(replace(snapshot, reported=reported), "web", "db", "6379")
+    assert isinstance(reply, Ok)
+    assert "from shop-web-2 on home" in reply.text
+    assert "keeps losing packets: 20% of round trips; see 'weave doctor'\n  shop-db-1 is unhealthy" in reply.text
