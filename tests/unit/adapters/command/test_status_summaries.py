@@ -39,6 +39,7 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     responses = {
         "/hosts": json.dumps(listed),
         "/projects": "[]",
+        "/carried-pairs": json.dumps({"Pairs": [], "Complete": False}),
         "/status/peers": status_text.peers_text(replace(status, mesh=mesh)),
         "/status/connections": status_text.connections_text(replace(status, mesh=mesh)),
     }

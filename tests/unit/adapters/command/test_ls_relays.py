@@ -1,0 +1,60 @@
+"""Tests that `weave ls` names the pairs that this host relays, but only on a terminal."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.command import ls as command
+from core.views.carried_pairs import carried_pairs
+from core.views.hosts import hosts
+from tests.unit.adapters.command.fake_servers import FakeHost
+from tests.unit.core.views.linked_hosts import LinkedHosts, star
+
+
+@pytest.fixture(autouse=True)
+def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command, "is_terminal", lambda: True)
+
+
+def serve(fake_host: FakeHost, network: LinkedHosts, viewer: str = "vps") -> None:
+    seen = network.seen_from(viewer)
+    responses = {"GET /hosts": hosts(*seen), "GET /troubles": [], "GET /carried-pairs": carried_pairs(*seen)}
+    fake_host.agent.responses |= responses
+
+
+def last_line(*terms: str) -> str:
+    return command.ls(list(terms)).splitlines()[-1]
+
+
+def test_relay_names_its_pairs_and_a_search_selects_among_them(fake_host: FakeHost) -> None:
+    serve(fake_host, star(3))
+    assert last_line() == "This host relays 3 pairs of hosts: home1 ↔ home2, home1 ↔ home3, home2 ↔ home3"
+    assert last_line("vps") == last_line()
+    assert last_line("home3") == "This host relays 2 pairs of hosts: home1 ↔ home3, home2 ↔ home3"
+
+
+def test_pair_that_passes_in_one_direction_is_marked(fake_host: FakeHost) -> None:
+    network = LinkedHosts(("far", "near", "ann", "bob"), ("far near", "ann far", "ann near", "bob far", "bob near"))
+    network.launch("far", is_backup_relay=True)
+    network.launch("bob", version="0.15.0")
+    serve(fake_host, network, "far")
+    assert last_line() == "This host relays 1 pair of hosts: bob → ann (one way)"
+
+
+def test_many_pairs_are_counted(fake_host: FakeHost) -> None:
+    serve(fake_host, star(130))
+    assert last_line().startswith("This host relays at least 8128 pairs of hosts: home1 ↔ home10, ")
+    assert last_line().endswith(" and 8118 more")
+
+
+def test_nothing_is_added_on_other_hosts_in_a_pipe_or_by_an_older_agent(
+    fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    serve(fake_host, star(2), "home1")
+    assert "relays" not in command.ls([])
+    serve(fake_host, star(2))
+    with monkeypatch.context() as patch:
+        patch.setattr(command, "is_terminal", lambda: False)
+        assert "relays" not in command.ls([])
+    del fake_host.agent.responses["GET /carried-pairs"]
+    assert "relays" not in command.ls([])
