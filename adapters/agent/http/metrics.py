@@ -19,6 +19,7 @@ from core.mesh.status import ConnectionStatus
 from core.mesh.transports.transport_selection import TRANSPORTS
 from core.views.problem_list import alarms
 from core.views.projects.types import PROJECT_STATES
+from core.views.routes import own_next_hops
 from core.views.status import Status
 
 TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
@@ -66,6 +67,9 @@ HOST_METRICS = {
 PEER_METRICS = {
     "weave_link_round_trip_seconds": Definition("Median round-trip time to a neighbour in the last 30 seconds.", PEER),
     "weave_link_loss_ratio": Definition("Share of round trips to a neighbour lost in the last five minutes.", PEER),
+    "weave_peer_relayed": Definition(
+        "1 if traffic to a peer is relayed, and 0 if it is direct. An unreachable peer has no series.", PEER
+    ),
     "weave_peer_sent_bytes_total": Definition("Bytes of container traffic sent or relayed to a peer.", PEER),
     "weave_peer_received_bytes_total": Definition("Bytes of container traffic received from a peer.", PEER),
     "weave_peer_path_changes_total": Definition(
@@ -110,8 +114,9 @@ SECTIONS = (
     (
         "Peers",
         "A figure that is [unknown](../how-to/monitoring.md#link-quality) has no series. In a "
-        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours, and path "
-        "changes only from a peer's first one.",
+        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours, "
+        "`weave_peer_relayed` also for the peers that a NAT keeps from being neighbours, and path changes only from "
+        "a peer's first one.",
         PEER_METRICS,
     ),
     ("Datapath", "", DATAPATH_METRICS),
@@ -168,7 +173,7 @@ class _StatusCollector(Collector):
             return
         projects = (("weave_projects", (state,), self.projects.count(state)) for state in PROJECT_STATES)
         yield from _families(HOST_METRICS, (*_host_samples(status), *_problem_samples(self.problems), *projects))
-        yield from _families(PEER_METRICS, _peer_samples(status))
+        yield from _families(PEER_METRICS, (*_peer_samples(status), *_relayed_samples(status)))
         yield from _families(DATAPATH_METRICS, _datapath_samples(self.counters))
         if status.ipam is not None:
             yield from _families(IPAM_METRICS, _ipam_samples(status.ipam))
@@ -223,6 +228,17 @@ def _peer_samples(status: Status) -> Iterator[Sample]:
         if (counts := status.path_changes.get(peer.peer)) is not None:
             for change, count in (("lost", counts.lost), ("restored", counts.restored), ("moved", counts.moved)):
                 yield "weave_peer_path_changes_total", (*labels, change), count
+
+
+def _relayed_samples(status: Status) -> Iterator[Sample]:
+    """Most peers of a large network are relayed by design, and their series would grow quadratically."""
+    hops = own_next_hops(status)
+    is_large = len(status.mesh.peers) > status.config.full_mesh_max
+    behind_nat = {hidden.peer for hidden in status.mesh.behind_nat}
+    for host in (host for host in status.mesh.peers if host.peer in hops):
+        is_relayed = hops[host.peer] != host.peer
+        if not is_large or not is_relayed or host.peer in behind_nat:
+            yield "weave_peer_relayed", (host.peer, host.nickname), int(is_relayed)
 
 
 def _datapath_samples(counters: Counters) -> Iterator[Sample]:
