@@ -139,6 +139,11 @@ class Browser:
         self._call("Input.dispatchKeyEvent", type="keyDown", **about, **({"text": text} if text else {}))
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
 
+    def click(self, x: float, y: float) -> None:
+        """Click at a position in the viewport."""
+        for kind in ("mousePressed", "mouseReleased"):
+            self._call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
+
     def device(self, width: int, height: int, *, is_phone: bool = False, ratio: float = 1.0) -> None:
         """Emulate a screen of the given size."""
         self._call(

@@ -14,9 +14,10 @@ from core.health.link_quality import loss_text, round_trip_text
 from core.replica import Replica
 from core.types import PeerName
 from core.views.snapshot import Snapshot
-from core.views.topology_map.build_snapshot import draw, link_id
+from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.rates import Traffic, rates
-from core.views.topology_map.snapshot import Section
+from core.views.topology_map.relayed_pairs import routes_of
+from core.views.topology_map.snapshot import Section, link_id
 
 T = TypeVar("T")
 
@@ -49,6 +50,11 @@ class LiveSource:
         """Run a function on the map's thread. Its argument draws the map of a snapshot taken after this call."""
         queue = self._status.queue(Lane.MAP, is_root=False)
         return await queue.run(compute, lambda snapshot: compute(partial(_draw, snapshot)))
+
+    async def routes(self, host: PeerName) -> Section:
+        """Return the relayed routes of one host."""
+        queue = self._status.queue(Lane.MAP, is_root=False)
+        return await queue.run(("routes", host), lambda snapshot: routes_of(snapshot.status, snapshot.facts, host))
 
     async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:
         """Return the bytes per second, out and in, of each link of this host since the last call; at first nothing."""

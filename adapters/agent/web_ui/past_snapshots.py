@@ -15,9 +15,11 @@ from adapters.agent.storage.history_reader import Past as HistoryPast
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.options.settings import Settings
 from core.config import Config
+from core.types import PeerName
 from core.views.past_status import Past
 from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.event_log import LogEntry, describe_changes
+from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Picture
 
 COLUMNS = 240
@@ -67,6 +69,14 @@ class TopologyHistory:
         }
         return json.dumps(document, separators=(",", ":"))
 
+    def routes(self, at: str, host: PeerName) -> str:
+        """Return the relayed routes of one host at time `at`, as JSON. O(all facts). Raises: QueryError."""
+        try:
+            past_view = self._view_of(past(self._file(), _milliseconds(at)))
+        except HistoryError as error:
+            raise QueryError(str(error)) from None
+        return json.dumps(routes_of(past_view.describe(), past_view.context.facts, host), separators=(",", ":"))
+
     def columns(self, now_ms: int) -> str:
         """Return the history's time range and the number of changes per column, as JSON. Raises: QueryError."""
         try:
@@ -83,8 +93,11 @@ class TopologyHistory:
         return json.dumps(document, separators=(",", ":"))
 
     def _draw(self, state: HistoryPast) -> Picture:
-        past_view = Past(self.config, state.streams, state.requested_ms, random.Random(0))
+        past_view = self._view_of(state)
         return draw(past_view.describe(), past_view.context.facts)
+
+    def _view_of(self, state: HistoryPast) -> Past:
+        return Past(self.config, state.streams, state.requested_ms, random.Random(0))
 
     def _file(self) -> Path:
         if self.path is None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from core.types import PeerName, ShortId
-from core.views.topology_map.build_snapshot import link_id
+from core.views.topology_map.snapshot import link_id
 
 Traffic = Mapping[ShortId, tuple[int, int]]
 """Bytes sent and received by peer, since the data path was created."""

@@ -36,6 +36,11 @@ Differences = Mapping[str, Difference]
 """By section; unchanged ones are left out."""
 
 
+def link_id(one: str, other: str) -> str:
+    """Return the id of the link between two peers."""
+    return "\t".join(sorted((one, other)))
+
+
 def differences(before: Picture, after: Picture) -> dict[str, Difference]:
     """Return the diff between two snapshots. O(items)."""
     by_section: dict[str, Difference] = {}

@@ -71,6 +71,30 @@ export class Archive {
   }
 }
 
+// Fetches the routes of one host, one request at a time. The map of a large network omits them.
+export class RouteLookup {
+  constructor(told) {
+    this.told = told;
+    this.wanted = null;
+    this.isBusy = false;
+  }
+
+  // `atMs` is null for the present, whose routes are fetched again whenever `revision` changes.
+  async request(host, atMs, revision) {
+    const query = String(new URLSearchParams({ host, ...(atMs === null ? {} : { at_ms: Math.floor(atMs) }) }));
+    if (this.wanted?.query === query && this.wanted.revision === revision) return;
+    this.wanted = { query, revision };
+    if (this.isBusy) return;
+    this.isBusy = true;
+    for (let asked = null; asked !== this.wanted; ) {
+      asked = this.wanted;
+      const answer = await json(`/picture/routes?${asked.query}`).then((routes) => ({ routes }), (error) => ({ routes: {}, error: error.message }));
+      if (asked.query === this.wanted.query) this.told(answer);
+    }
+    this.isBusy = false;
+  }
+}
+
 export async function json(path) {
   const response = await fetch(path, { cache: "no-store" });
   if (!response.ok) throw new Error((await response.text()).trim());

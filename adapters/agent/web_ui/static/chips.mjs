@@ -1,7 +1,9 @@
-// The rows of selectable chips above the hosts: projects or namespaces, networks, services and policies. They keep their
-// position and size while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
+// The rows of selectable chips above the hosts: projects or namespaces, networks, services, policies and relayed
+// pairs. They keep their position and size while the map moves. Chips that do not fit are counted in a last chip, which
+// opens the list.
 
 import { inOrder } from "./format.mjs";
+import { pairName, viaText } from "./route_text.mjs";
 
 export const CHIP_FONT = "12px system-ui, sans-serif";
 const rowsOf = (model) => [
@@ -9,11 +11,13 @@ const rowsOf = (model) => [
   ["networks", "Networks", (item) => item.name],
   ["services", "Services", (item) => `${item.name} :${item.port}`],
   ["policies", "Policies", (item) => item.name],
+  ["relayed", "Relayed", (item) => `${pairName(model, item)} ${viaText(model, item)}`],
 ];
 const CHIP = { height: 22, gap: 6, pad: 9, dot: 13 };
 const EDGE = { left: 16, right: 60, top: 12 }; // on the right are the buttons
 const GROUP_GAP = 22;
 const TEXT_MAX = 180;
+const PAIR_TEXT_MAX = 280; // it has three names
 
 // Groups of chips for a width: `{title, x, y, chips}`; a chip has its place, text and thing. Groups share a row if they fit.
 export function shelfOf(model, width, measure) {
@@ -25,7 +29,7 @@ export function shelfOf(model, width, measure) {
     const items = [...model.section(section)];
     if (!items.length) continue;
     // Those with a problem come first, because the last ones may not fit.
-    items.sort(([, one], [, other]) => hasProblem(other) - hasProblem(one) || inOrder(one.name, other.name));
+    items.sort(([, one], [, other]) => hasProblem(other) - hasProblem(one) || inOrder(one.name ?? textOf(one), other.name ?? textOf(other)));
     const chipsAt = (left) => {
       const titleWidth = (left === EDGE.left ? widest : measure(title, CHIP_FONT)) + 10;
       return rowOf(section, items, textOf, { left: left + titleWidth, width, measure });
@@ -48,7 +52,8 @@ function rowOf(section, items, textOf, { left, width, measure }) {
   let x = left;
   const add = (thing, text, item) => {
     const hasDot = section === "namespaces" && item;
-    const room = Math.min(measure(text, CHIP_FONT), TEXT_MAX) + 2 * CHIP.pad + (hasDot ? CHIP.dot : 0);
+    const textMax = section === "relayed" ? PAIR_TEXT_MAX : TEXT_MAX;
+    const room = Math.min(measure(text, CHIP_FONT), textMax) + 2 * CHIP.pad + (hasDot ? CHIP.dot : 0);
     const rest = items.length - chips.length - 1;
     const reserve = rest > 0 && item ? measure(`+${rest}`, CHIP_FONT) + 2 * CHIP.pad + CHIP.gap : 0;
     if (item && x + room + reserve > width - EDGE.right) return false;

@@ -2,6 +2,8 @@
 
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, containerTone, count, encryptionOf, headline, inOrder, isReady, lastContact, percent, readiness, serviceTone, since, transportOf } from "./format.mjs";
+import { linkKey } from "./model.mjs";
+import { LOSSY, notesOf, optionsOf, pairName, relayTitle, relaysOfPair } from "./route_text.mjs";
 
 const SHOWN_MAX = 60;
 const SOME_MAX = 12;
@@ -11,6 +13,7 @@ export class Details {
     this.parent = parent;
     this.model = model;
     this.choose = choose;
+    this.routesError = ""; // why the routes of the selected host could not be fetched
   }
 
   show(thing) {
@@ -18,6 +21,7 @@ export class Details {
     const show = {
       peers: this.peer,
       links: this.link,
+      relayed: this.relayedPair,
       containers: this.container,
       services: this.service,
       policies: this.policy,
@@ -28,6 +32,8 @@ export class Details {
     };
     if (thing && !item && thing.section === "problems") {
       refill(this.parent, this.head("Problem", "Resolved"), this.problemList("Remaining problems"));
+    } else if (thing && !item && thing.section === "relayed") {
+      refill(this.parent, this.formerPair(thing.key));
     } else if (thing && !item) {
       refill(this.parent, this.head("Removed", thing.section === "containers" ? "container" : thing.key), element("p", {}, "This item no longer exists."));
     } else if (item && show[thing.section]) {
@@ -55,7 +61,7 @@ export class Details {
 
   toPeer(peer) {
     // A placement or a service may name a host that is not in the network.
-    if (!this.model.section("peers").has(peer)) return peer;
+    if (!this.model.section("peers").has(peer)) return this.model.label(peer);
     return this.to("peers", peer, this.model.label(peer), peer);
   }
 
@@ -83,7 +89,8 @@ export class Details {
         ["Disk", host.disk || "ok"],
         ["Not connected", tries ? element("a", { class: "link", href: "#list=tries", data: { key: "tries" } }, count(tries, "address", "addresses")) : null],
       ]),
-      element("p", { class: "hint" }, "Select a host, link, network or container to see its details."),
+      ...this.relayedPairList(),
+      element("p", { class: "hint" }, "Select a host to see its routes, or a link, network or container to see its details."),
     ];
   }
 
@@ -138,11 +145,11 @@ export class Details {
     const { model } = this;
     const containers = model.containersOf.get(key) || [];
     const links = (model.linksOf.get(key) || []).map((id) => [id, model.section("links").get(id)]);
-    const way = item.is_me ? null : model.wayTo(key);
+    const way = item.is_me ? null : model.route(model.host.peer, key);
     const state = item.is_me
       ? badge("this host", "me")
       : item.is_reachable
-        ? badge(way && way.length > 2 ? `relayed, ${way.length - 1} hops` : "direct", "good")
+        ? badge(item.via === key ? "direct from this host" : way ? `relayed, ${way.length - 1} hops` : "relayed", "good")
         : badge(item.is_revoked ? "revoked" : "unreachable", "bad");
     return [
       this.head("Host", model.label(key), state),
@@ -151,9 +158,10 @@ export class Details {
         ["Last contact", lastContact(item)],
         ["Version", item.version],
         ["Ephemeral", item.is_ephemeral ? "yes: removed automatically if it stays unreachable" : null],
+        ["Options", optionsOf(item).join(", ")],
         ["Admitted by", admittedBy(item)],
         ["Since", since(item.born_ms, model.atMs)],
-        ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],
+        ["Route to it", way && way.length > 2 ? this.hops(way) : null],
         ["Peer name", code(key)],
         ["Short ID", item.short_id],
         ["Owns", Number(item.addresses) ? `${Number(item.addresses).toLocaleString("en")} addresses${this.sharesOf(key)}` : this.noRange(item)],
@@ -162,10 +170,90 @@ export class Details {
         ["Facts", item.facts],
       ]),
       ...this.problemList("Problems", ([, problem]) => problem.peer === key),
+      ...(model.pairs.is_listed ? this.routeList(key) : []),
       ...listOf(count(links.length, "link", "links"), links, ([id, link]) => this.linkLine(id, link, key)),
       ...this.containerList(containers),
       why(item.nickname || key),
+      // In a large network, the list is so long that it comes last.
+      ...(model.pairs.is_listed ? [] : this.routeList(key)),
     ];
+  }
+
+  // Hosts in the order in which traffic passes them.
+  hops(peers) {
+    const isBackup = (peer, index) => index > 0 && index < peers.length - 1 && this.model.section("peers").get(peer)?.is_backup_relay;
+    return peers.flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer), isBackup(peer, index) ? " (backup relay)" : ""]);
+  }
+
+  // How a host reaches each of the others, the relayed ones first.
+  routeList(from) {
+    const { model } = this;
+    if (!model.isRouted(from)) return [];
+    const others = [...model.section("peers").keys()].filter((peer) => peer !== from && model.isRouted(peer));
+    const routes = others.map((to) => ({ to, route: model.route(from, to) }));
+    const isDirect = ({ route }) => route?.length === 2;
+    routes.sort((one, other) => isDirect(one) - isDirect(other) || inOrder(model.label(one.to), model.label(other.to)));
+    const directCount = routes.filter(isDirect).length;
+    const title = `Routes: ${directCount} direct, ${routes.length - directCount} relayed`;
+    const list = element("ul", { class: "plain" }, routes.map(({ to, route }) => this.routeLine(from, to, route)));
+    if (model.pairs.is_listed) return routes.length ? [element("h3", {}, title), list] : [];
+    const hint = "A large network links only some hosts. Two hosts that keep exchanging traffic open a direct path, which only they can show.";
+    return [element("h3", {}, title), element("p", { class: "hint" }, this.routesError || hint), list];
+  }
+
+  routeLine(from, to, route) {
+    const { model } = this;
+    const key = linkKey(from, to);
+    const section = ["relayed", "links"].find((name) => model.section(name).has(key));
+    const name = section ? this.to(section, key, model.label(to)) : this.toPeer(to);
+    if (!route) return element("li", {}, name, element("small", {}, "relayed"));
+    const links = route.slice(1).map((peer, index) => model.section("links").get(linkKey(route[index], peer)));
+    const how = route.length > 2 ? this.hops(route) : [links[0]?.is_punched ? "direct, by hole punching" : "direct"];
+    const loss = links.some((link) => link?.is_lossy) ? [" ", badge("lossy", "warn")] : [];
+    return element("li", {}, name, loss, element("small", {}, how));
+  }
+
+  // For each set of relays, a line for each host with the others that it reaches through them.
+  relayedPairList() {
+    const { model } = this;
+    const byName = (one, other) => inOrder(model.label(one), model.label(other));
+    const groups = new Map();
+    for (const pair of model.section("relayed").values()) {
+      const relays = relaysOfPair(pair).sort(byName).join("\t");
+      if (!groups.has(relays)) groups.set(relays, []);
+      groups.get(relays).push([pair.one, pair.two].sort(byName));
+    }
+    return [...groups].flatMap(([relays, pairs]) => {
+      const line = (host) => {
+        const others = pairs.filter(([first]) => first === host).map(([, second]) => second).sort(byName);
+        const button = (other, isLast) => element("span", { class: "unbroken" }, this.to("relayed", linkKey(host, other), model.label(other)), isLast ? "" : ",");
+        const buttons = others.flatMap((other, index) => [button(other, index === others.length - 1), " "]);
+        return element("li", {}, `${model.label(host)} – `, buttons);
+      };
+      return listOf(relayTitle(model, relays.split("\t"), pairs.length), [...new Set(pairs.map(([first]) => first))].sort(byName), line);
+    });
+  }
+
+  relayedPair(_key, item) {
+    const { model } = this;
+    const ends = [item.one, item.two];
+    const route = (from, to) => [`From ${model.label(from)}`, this.hops([from, ...item.relays[from], to])];
+    const options = (peer) => [`Options of ${model.label(peer)}`, optionsOf(model.section("peers").get(peer)).join(", ")];
+    const finding = ({ message, advice }) => element("li", {}, message, element("small", {}, withCommands(advice)));
+    const title = ends.includes(model.host.peer) ? `Advice for ${model.label(model.host.peer)} (this host)` : "Advice";
+    return [
+      this.head("Relayed pair", pairName(model, item), badge("relayed", "neutral")),
+      facts([route(item.one, item.two), route(item.two, item.one), ...ends.map(options)]),
+      ...listOf(title, item.findings, finding),
+    ];
+  }
+
+  // A selected pair that is no longer relayed.
+  formerPair(key) {
+    const link = this.model.section("links").get(key);
+    if (link?.state === "established") return this.link(key, link);
+    const [one, two] = key.split("\t");
+    return [this.head("Pair", pairName(this.model, { one, two })), element("p", {}, "This host no longer lists a route between them.")];
   }
 
   sharesOf(peer) {
@@ -184,7 +272,7 @@ export class Details {
   linkLine(id, link, from) {
     const other = link.one === from ? link.two : link.one;
     const rate = this.model.rates[id];
-    const notes = [TRANSPORTS[transportOf(link)].title];
+    const notes = [TRANSPORTS[transportOf(link)].title, ...notesOf(link)];
     if (link.encrypted !== null) notes.push(encryptionOf(link));
     const [roundTrip, loss] = this.model.qualityOf(id);
     if (roundTrip) notes.push(`${roundTrip} round trip`);
@@ -256,11 +344,12 @@ export class Details {
       ];
     });
     return [
-      this.head("Link", `${this.model.label(item.one)} – ${this.model.label(item.two)}`, badge(TRANSPORTS[transport].title, TRANSPORTS[transport].tone || "good")),
+      this.head("Link", pairName(this.model, item), badge(TRANSPORTS[transport].title, TRANSPORTS[transport].tone || "good"), ...(item.is_lossy ? [" ", badge(LOSSY, "warn")] : [])),
       facts([
         ["Hosts", [this.toPeer(item.one), " and ", this.toPeer(item.two)]],
         ["State", states[item.state]],
         ["Transport", [swatch(transport), ` ${TRANSPORTS[transport].about}`]],
+        ["Hole punching", item.is_punched ? "both hosts have dialled each other through their NATs" : null],
         ["Fallback reason", item.why],
         ["Encryption", item.encrypted === null ? "known only on the two hosts" : item.encrypted ? "encrypted" : unencrypted(this.model.host)],
         ["MTU", item.mtu],
@@ -269,6 +358,7 @@ export class Details {
         ["Rate", rate ? `${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : item.one === this.model.host.peer || item.two === this.model.host.peer ? "idle" : "known only on the two hosts"],
         ...ends,
       ]),
+      ...this.problemList("Problems", ([, problem]) => item.is_lossy && problem.kind === "packet-loss" && [item.one, item.two].includes(problem.peer)),
     ];
   }
 

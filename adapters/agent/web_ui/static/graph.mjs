@@ -6,12 +6,13 @@ import { brightOf, guardedOf, litOf } from "./highlight.mjs";
 import { Layout } from "./layout.mjs";
 import { paint } from "./paint.mjs";
 import { heightOf, shelfOf } from "./chips.mjs";
+import { notesOf, pairName, viaText } from "./route_text.mjs";
 import { svgOf } from "./svg.mjs";
 import { measure } from "./text_metrics.mjs";
 import { View } from "./viewport.mjs";
 import { TRANSPORTS, bytesPerSecond, called, count, encryptionOf, transportOf } from "./format.mjs";
 
-const COLOURS = ["ink", "muted", "ground", "surface", "halo", "edge", "me", "container", "lost", "accent", "found"];
+const COLOURS = ["ink", "muted", "ground", "surface", "halo", "edge", "me", "container", "lost", "accent", "found", "warn"];
 const SPACES = ["space0", "space1", "space2", "space3", "space4", "space5", "space6"];
 const NEAR = 8; // hit tolerance in pixels
 const FAR = 0.1; // scale below which no host has a name; selecting one zooms in
@@ -143,9 +144,12 @@ export class Graph {
       return index < 0 ? { section: "peers", key: card.key } : { section: "containers", key: card.keys[index] };
     }
     let [best, least] = [null, near];
-    for (const link of this.layout.links) {
-      const distance = distanceTo(...endsOf(link, this.view), x, y);
-      if (distance < least) [least, best] = [distance, { section: "links", key: link.key }];
+    // A relayed pair comes first, because it may also have a link that is down.
+    for (const section of ["relayed", "links"]) {
+      for (const line of this.layout[section]) {
+        const distance = distanceTo(...endsOf(line, this.view), x, y);
+        if (distance < least) [least, best] = [distance, { section, key: line.key }];
+      }
     }
     return best;
   }
@@ -175,15 +179,17 @@ export class Graph {
     if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "healthy"}`;
     if (section === "problems") return `${item.level}: ${item.message}`;
     if (section === "policies") return item.problem || item.name;
+    if (section === "relayed") return `${pairName(this.model, item)}: relayed ${viaText(this.model, item)}`;
     const rate = this.model.rates[key];
     const speed = rate ? `, ${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : "";
-    return `${this.model.label(item.one)} – ${this.model.label(item.two)}: ${TRANSPORTS[transportOf(item)].title}, ${encryptionOf(item) || "encryption unknown"}${speed}`;
+    const notes = [TRANSPORTS[transportOf(item)].title, encryptionOf(item) || "encryption unknown", ...notesOf(item)];
+    return `${pairName(this.model, item)}: ${notes.join(", ")}${speed}`;
   }
 
   scene() {
     const { model, layout, view, shelf, colours, lineColours, selected, found } = this;
     // The highlighting changes with the data and the selection, not with every frame.
-    const now = [model.containersOf, selected, found];
+    const now = [model.containersOf, model.hostRoutes, selected, found];
     if (!this.light || now.some((one, index) => one !== this.light.of[index])) {
       const bright = brightOf(model, selected, found);
       this.light = { of: now, bright, lit: litOf(model, bright), guarded: guardedOf(model, selected) };

@@ -1,5 +1,7 @@
 // Computes which items are related to the selection, and so stay highlighted while the rest of the map fades.
 
+import { linkKey } from "./model.mjs";
+
 // Ids as `section key`; null if everything is bright. `found` are the results of a search, which come first.
 export function brightOf(model, thing, found) {
   if (found.size) return withHosts(model, found);
@@ -22,7 +24,15 @@ const BELONGING = {
       add("links", id);
       add("peers", link.one === key ? link.two : link.one);
     }
+    for (const [id, pair] of model.section("relayed")) {
+      if (pair.one !== key && pair.two !== key) continue;
+      const route = model.route(key, pair.one === key ? pair.two : pair.one);
+      add("relayed", id);
+      for (const peer of route || []) add("peers", peer);
+      for (const link of linksOn(route)) add("links", link);
+    }
   },
+  relayed: (model, _key, item, add) => [item.one, item.two].forEach((peer) => addHost(model, peer, add)),
   links: (model, _key, item, add) => [item.one, item.two].forEach((peer) => addHost(model, peer, add)),
   ranges: (model, _key, item, add) => addHost(model, item.peer, add),
   containers: (_model, _key, item, add) => add("peers", item.peer),
@@ -58,12 +68,21 @@ function withHosts(model, found) {
   return keys;
 }
 
-// The links on the route from this host to the selected item.
+// The links on the routes between a selected pair, or else on the route from this host to the selected item.
 export function wayOf(model, thing) {
-  if (!thing || !["peers", "containers"].includes(thing.section)) return [];
-  const item = model.section(thing.section).get(thing.key);
-  const way = item && model.wayTo(thing.section === "peers" ? thing.key : item.peer);
-  return way ? way.slice(1).map((peer, index) => [way[index], peer].sort().join("\t")) : [];
+  const pair = thing?.section === "relayed" && model.section("relayed").get(thing.key);
+  if (pair) return [...linksOn(model.route(pair.one, pair.two)), ...linksOn(model.route(pair.two, pair.one))];
+  return linksOn(model.route(model.host.peer, hostOf(model, thing)));
+}
+
+// The selected host, or that of the selected container; undefined for any other selection.
+export function hostOf(model, thing) {
+  if (thing?.section === "containers") return model.section("containers").get(thing.key)?.peer;
+  return thing?.section === "peers" ? thing.key : undefined;
+}
+
+function linksOn(route) {
+  return route ? route.slice(1).map((peer, index) => linkKey(route[index], peer)) : [];
 }
 
 // How many containers of each host are bright; null if all are.

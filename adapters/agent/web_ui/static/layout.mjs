@@ -16,6 +16,7 @@ const GAP_MAX = 2.6; // how much higher gaps may become
 const RING_MAX = 12; // hosts on a ring
 const RING_GAP = 74;
 const RING_LOSS = 0.62; // how much smaller than in rows a ring may be drawn
+const RING_SCALE_MIN = 0.6; // from which a ring is used in any case: in a row or column, a link seems to end at each card that it passes
 const FLATNESSES = [0.4, 0.5, 0.65, 0.8, 1, 1.3, 1.7];
 const MOVE_MS = 350;
 const SHAPE_CHANGE = 1.2; // the change in a window's aspect ratio that triggers a new layout
@@ -26,6 +27,7 @@ export class Layout {
     this.hosts = new Map(); // key → card: as `cardsOf` makes it, with its place
     this.containers = new Map(); // id → { card, index }
     this.links = [];
+    this.relayed = []; // as `links`, for the pairs without one
     this.shape = "";
     this.aspect = 1;
     this.isCalm = matchMedia("(prefers-reduced-motion: reduce)");
@@ -41,13 +43,19 @@ export class Layout {
     for (const card of cards) Object.assign(card, before.has(card.key) ? placeOf(before.get(card.key)) : {});
     this.hosts = new Map(cards.map((card) => [card.key, card]));
     this.containers = new Map(cards.flatMap((card) => card.keys.map((key, index) => [key, { card, index }])));
-    this.links = [...model.section("links")]
-      .map(([key, link]) => ({ key, link, one: this.hosts.get(link.one), two: this.hosts.get(link.two) }))
-      .filter(({ one, two }) => one && two);
+    this.links = this.linesOf(model.section("links"));
+    this.relayed = this.linesOf(model.section("relayed"));
     if (shape === this.shape && !isTurned) return;
     this.shape = shape;
     this.aspect = aspect;
-    this.go(cards, placesOf(cards, aspect), !before.size || this.isCalm.matches);
+    this.go(cards, placesOf(cards, aspect, height), !before.size || this.isCalm.matches);
+  }
+
+  // The items of a section that join two hosts, each with the cards at its ends.
+  linesOf(section) {
+    return [...section]
+      .map(([key, link]) => ({ key, link, one: this.hosts.get(link.one), two: this.hosts.get(link.two) }))
+      .filter(({ one, two }) => one && two);
   }
 
   // Move the cards to their positions, immediately or with an animation.
@@ -124,12 +132,13 @@ function widthOf(card, gap) {
   return card.columns * CELL.width + 2 * PAD * card.span + (card.span - 1) * gap;
 }
 
-// The card positions that allow the largest scale in a window of the given aspect ratio.
-function placesOf(cards, aspect) {
+// The card positions that allow the largest scale in a window of the given aspect ratio and height.
+function placesOf(cards, aspect, height) {
   if (!cards.length) return [];
   const rows = inRows(cards, aspect);
   const ring = cards.length > 1 && cards.length <= RING_MAX && onRing(cards, aspect);
-  if (ring && scaleOf(ring, aspect) >= RING_LOSS * scaleOf(rows, aspect)) return ring;
+  const scaleMin = Math.min(RING_LOSS * scaleOf(rows, aspect), RING_SCALE_MIN / height);
+  if (ring && scaleOf(ring, aspect) >= scaleMin) return ring;
   const box = boxOf(rows);
   const wider = Math.max(1, Math.min(WIDER_MAX, (aspect * (box.bottom - box.top)) / (box.right - box.left)));
   return rows.map((place) => ({ ...place, x: place.x * wider, width: place.width * wider }));

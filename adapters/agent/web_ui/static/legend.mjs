@@ -5,7 +5,8 @@ import { element, refill } from "./dom.mjs";
 import { TRANSPORTS } from "./format.mjs";
 
 const SIGNS = [
-  ["way", "route", "to the selected item"],
+  ["swatch way", "route", "to the selected item"],
+  ["swatch relayed", "relayed", "two hosts without a link between them"],
   ["box me", "this host", "serves this web UI"],
   ["box lost", "unreachable", "there is no route to this host"],
   ["cell", "container", "coloured by project or namespace"],
@@ -13,7 +14,7 @@ const SIGNS = [
 ];
 
 export function showLegend(parent) {
-  const signs = SIGNS.map(([kind, title, about]) => [element("span", { class: kind === "way" ? "swatch way" : kind, "aria-hidden": "true" }), title, about]);
+  const signs = SIGNS.map(([kind, title, about]) => [element("span", { class: kind, "aria-hidden": "true" }), title, about]);
   // A wide window has these in the line above.
   const transports = Object.entries(TRANSPORTS).map(([name, { title, about }]) => [swatch(name), title, about, "transport"]);
   refill(

@@ -3,6 +3,7 @@
 
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, containerTone, inOrder, lastContact, percent, readiness, serviceTone, transportOf } from "./format.mjs";
+import { notesOf, optionsOf, pairName } from "./route_text.mjs";
 
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell
@@ -18,6 +19,8 @@ const firstOf = (names) => {
   return names.join(" ") || "none";
 };
 
+const relayNames = (relays, model) => relays.map((peer) => model.label(peer)).join(" → ");
+
 // A container's DNS names without the domain and the network, and without the hostname that Docker has generated.
 const shortNames = (item, model) => {
   const domain = `.${model.host.domain}`;
@@ -30,6 +33,7 @@ const shortNames = (item, model) => {
 const TONES = {
   "peers Route": (item) => !item.is_reachable && !item.is_me && (item.is_revoked ? "neutral" : "bad"),
   "links Transport": (item) => TRANSPORTS[transportOf(item)].tone,
+  "links State": (item) => item.is_lossy && "warn",
   "containers State": containerTone,
   "projects Replicas": serviceTone,
   "names Served": (item) => !item.is_present && "bad",
@@ -64,14 +68,14 @@ const listsOf = (groupKind) => [
     ["Last contact", lastContact],
     ["Containers", (item, key, model) => model.countOf(model.containersOf.get(key))],
     ["Version", (item) => item.version],
-    ["Kind", (item) => (item.is_ephemeral ? "ephemeral" : "permanent")],
+    ["Kind", (item) => [item.is_ephemeral ? "ephemeral" : "permanent", ...optionsOf(item)].join(", ")],
     ["Admitted by", admittedBy],
     ["Peer name", (item, key) => key],
   ]],
   ["links", "Links", [
-    ["Link", (item, key, model) => `${model.label(item.one)} – ${model.label(item.two)}`],
+    ["Link", (item, key, model) => pairName(model, item)],
     ["Transport", (item) => TRANSPORTS[transportOf(item)].title],
-    ["State", (item) => item.state],
+    ["State", (item) => [item.state, ...notesOf(item)].join(", ")],
     ["Encrypted", (item) => yesNo(item.encrypted)],
     ["Round trip", (item, key, model) => model.qualityOf(key)[0], (item, key, model) => rankOf(model.qualityOf(key)[0])],
     ["Loss", (item, key, model) => model.qualityOf(key)[1], (item, key, model) => rankOf(model.qualityOf(key)[1])],
@@ -79,6 +83,11 @@ const listsOf = (groupKind) => [
     ["In", (item, key, model) => (model.rates[key] ? bytesPerSecond(model.rates[key][1]) : ""), (item, key, model) => (model.rates[key] || [0, 0])[1]],
     ["Fallback reason", (item) => item.why],
   ]],
+  ["relayed", "Relayed", [
+    ["Pair", (item, key, model) => pairName(model, item)],
+    ["Relays", (item, key, model) => relayNames(item.relays[item.one], model)],
+    ["Relays back", (item, key, model) => relayNames(item.relays[item.two], model)],
+  ], "Relayed pairs"],
   ["containers", "Containers", [
     ["Container", called],
     [groupKind, (item, key, model) => (groupKind === "Namespace" || model.section("namespaces").has(item.namespace) ? item.namespace : "")],
@@ -246,7 +255,8 @@ export class Lists {
     this.made.wanted = this.wanted;
     const rows = this.made.all.filter(([key, cells]) => this.has(key, cells, columns));
     const shown = rows.slice(0, ROWS_MAX);
-    const about = rows.length > ROWS_MAX ? `first ${ROWS_MAX} of ${rows.length}; search to narrow the list` : `${rows.length}`;
+    const number = rows.length > ROWS_MAX ? `first ${ROWS_MAX} of ${rows.length}; search to narrow the list` : `${rows.length}`;
+    const about = section === "relayed" && !this.model.pairs.is_listed ? "not listed in a large network; select a host to see its routes" : number;
     refill(
       this.table,
       element(

@@ -2,14 +2,16 @@
 
 import { Details, badge, swatch } from "./details.mjs";
 import { byId, element, onFrame, refill } from "./dom.mjs";
-import { Archive, Feed } from "./api_client.mjs";
+import { Archive, Feed, RouteLookup } from "./api_client.mjs";
 import { Graph } from "./graph.mjs";
+import { hostOf } from "./highlight.mjs";
 import { listen } from "./keys.mjs";
 import { showLegend } from "./legend.mjs";
 import { Lists } from "./lists.mjs";
 import { Model } from "./model.mjs";
 import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
+import { pairCounts } from "./route_text.mjs";
 import { Time } from "./history_slider.mjs";
 import { TRANSPORTS, clock, count, encryptionOf, headline, outageHeadline, timeOfDay, transportOf } from "./format.mjs";
 
@@ -18,7 +20,7 @@ const THEMES = ["system", "light", "dark"];
 
 const live = new Model(); // the latest state; shown unless the time slider is in the past
 const model = new Model(); // what is shown
-const state = { selected: null, isPast: false, then: null, matches: [], events: [], health: "" };
+const state = { selected: null, isPast: false, then: null, matches: [], events: [], health: "", routesRevision: 0 };
 
 const graph = new Graph(model, choose);
 const details = new Details(byId("details"), model, choose);
@@ -27,6 +29,13 @@ const ranges = new Ranges(byId("ranges"), model, choose);
 const archive = new Archive(showPast, (text) => {
   time.say(text);
   if (!wanted.isSelected) follow();
+});
+const routeLookup = new RouteLookup(({ routes, error = "" }) => {
+  model.hostRoutes = routes;
+  if (!state.isPast) live.hostRoutes = routes;
+  details.routesError = error && `The routes could not be loaded: ${error}`;
+  graph.draw();
+  details.show(state.selected);
 });
 const time = new Time((ms, sinceMs) => {
   state.isPast = true;
@@ -43,7 +52,15 @@ const showRest = onFrame(() => {
   details.show(state.selected);
   lists.update();
   ranges.update(state.selected);
+  lookUpRoutes();
 });
+
+function lookUpRoutes() {
+  const host = hostOf(model, state.selected);
+  if (!host || model.pairs.is_listed) return;
+  if (state.isPast) routeLookup.request(host, model.atMs, 0);
+  else routeLookup.request(host, null, state.routesRevision);
+}
 
 function choose(thing) {
   if (thing && thing.section === "lists") {
@@ -113,12 +130,14 @@ new Feed({
   },
   whole: (told) => {
     live.load(told.picture, told.at_ms);
+    state.routesRevision += 1;
     state.events = [...told.news];
     showEvents();
     if (!state.isPast) showLive();
   },
   change: (told) => {
     live.patch(told.changes, told.at_ms);
+    if (told.changes.links || told.changes.peers) state.routesRevision += 1;
     state.events.push(...told.news);
     state.events.splice(0, Math.max(0, state.events.length - EVENTS_MAX));
     if (told.news.length) showEvents();
@@ -188,10 +207,11 @@ function showHead() {
   const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me && !peer.is_revoked).length;
   const containers = model.countOf(model.section("containers").keys());
   const chips = [
-    element("li", {}, element("b", {}, String(model.section("peers").size)), " hosts"),
+    element("li", {}, element("b", {}, String(model.section("peers").size)), model.section("peers").size === 1 ? " host" : " hosts"),
     host.is_locked ? element("li", { title: "New hosts need an invitation" }, "locked") : null,
     lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " unreachable") : null,
     element("li", {}, element("b", {}, String(containers)), containers === 1 ? " container" : " containers"),
+    ...pairCounts(model.pairs).map(([number, words]) => element("li", {}, element("b", {}, number), words)),
     ...[...links].filter(([, number]) => number).map(([name, number]) =>
       element("li", { title: TRANSPORTS[name].about }, swatch(name), " ", element("b", {}, String(number)), ` ${TRANSPORTS[name].title}`),
     ),

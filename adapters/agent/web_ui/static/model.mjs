@@ -10,6 +10,7 @@ export class Model {
     this.sections = new Map();
     this.rates = {};
     this.quality = {};
+    this.hostRoutes = {}; // the relayed routes of the selected host, if the map does not list them
     this.atMs = 0;
     this.index();
   }
@@ -45,6 +46,11 @@ export class Model {
 
   get host() {
     return this.section("host").get("me") || {};
+  }
+
+  // The numbers of direct and relayed pairs of hosts.
+  get pairs() {
+    return this.section("pairs").get("all") || { direct: 0, relayed: 0, is_listed: true };
   }
 
   // What the section `namespaces` is called for this host's users.
@@ -108,7 +114,7 @@ export class Model {
   }
 
   label(peer) {
-    const item = this.section("peers").get(peer);
+    const item = this.section("peers").get(peer) || this.section("departed").get(peer);
     return (item && item.nickname) || peer;
   }
 
@@ -132,28 +138,21 @@ export class Model {
     return [...new Set((list || []).flatMap((id) => this.byId.get(id) || []))];
   }
 
-  // The hosts on the route from this host to a peer, including both ends; null if there is no route.
-  wayTo(peer) {
-    const me = this.host.peer;
-    const target = this.section("peers").get(peer);
-    if (!target || !target.is_reachable) return null;
-    const before = new Map([[me, null]]);
-    const first = target.via;
-    const queue = [me];
-    for (let at = 0; at < queue.length && !before.has(peer); at += 1) {
-      for (const key of this.linksOf.get(queue[at]) || []) {
-        const link = this.section("links").get(key);
-        const next = link.one === queue[at] ? link.two : link.one;
-        // Only our own next hop is known; beyond it, any shortest path is an equally good guess.
-        if (link.state !== "established" || before.has(next) || (at === 0 && first && next !== first)) continue;
-        before.set(next, queue[at]);
-        queue.push(next);
-      }
-    }
-    if (!before.has(peer)) return null;
-    const way = [];
-    for (let step = peer; step !== null; step = before.get(step)) way.unshift(step);
-    return way;
+  // Whether this host has a route to a peer, and so knows that peer's routes.
+  isRouted(peer) {
+    const item = this.section("peers").get(peer);
+    return Boolean(item && (item.is_me || item.via));
+  }
+
+  // The hosts on the route from one host to another, including both ends; null if none is known.
+  route(from, to) {
+    if (from === to || !this.isRouted(from) || !this.isRouted(to)) return null;
+    const key = linkKey(from, to);
+    const isOwnNeighbour = (me, other) => me === this.host.peer && this.section("peers").get(other).via === other;
+    // A direct path of a large network is not among the links.
+    if (this.section("links").get(key)?.state === "established" || isOwnNeighbour(from, to) || isOwnNeighbour(to, from)) return [from, to];
+    const relays = (this.pairs.is_listed ? this.section("relayed").get(key) : this.hostRoutes[key])?.relays[from];
+    return relays ? [from, ...relays, to] : null;
   }
 
   // The IDs of the hosts, containers and services that match all words of a search.
@@ -173,6 +172,11 @@ export class Model {
     for (const [key, item] of this.section("services")) if (has(item.name)) found.add(`services ${key}`);
     return found;
   }
+}
+
+// The ID of the link, or of the relayed pair, between two hosts.
+export function linkKey(one, other) {
+  return [one, other].sort().join("\t");
 }
 
 function idOf(item) {

@@ -6,6 +6,7 @@ import { colourOf, paintBar, paintBars, spaceColour } from "./bars.mjs";
 import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
 import { reachOf, wayOf } from "./highlight.mjs";
 import { CHIP_FONT, hasProblem } from "./chips.mjs";
+import { viaText } from "./route_text.mjs";
 import { fitted, measure } from "./text_metrics.mjs";
 import { TRANSPORTS, brief, bytesPerSecond, containerTone, isReady, plain, transportOf } from "./format.mjs";
 
@@ -21,7 +22,8 @@ const BAR_MIN = 1.5; // height in pixels of a container that is drawn by itself
 const ROUND_MIN = 90; // width in pixels of a card with round corners
 const BADGES_MAX = 48;
 const BADGE_PLACES = [0.5, 0.3, 0.7, 0.12, 0.88]; // along the visible part of a link; the first free one is used
-const FEW = 12; // hosts to which a service or policy has lines
+const FEW = 12; // hosts to which a service or policy has lines, and relayed pairs whose lines all have a label
+const RELAYED_DASHES = [7, 6];
 
 // `scene` has: model, layout, view, shelf, colours, lineColours, bright, lit, guarded, selected, found.
 export function paint(context, scene) {
@@ -35,8 +37,10 @@ export function paint(context, scene) {
   const [near, far] = [[], []];
   for (const card of cards) (isBright("peers", card.key) ? near : far).push(card);
   paintLinks(part, scene.layout.links.filter(({ key }) => !isBright("links", key)), FADED_LINK);
+  paintRelayed(part, scene.layout.relayed.filter(({ key }) => !isBright("relayed", key)), FADED_LINK);
   paintCards(part, far, FADED);
   paintWay(part);
+  paintRelayed(part, scene.layout.relayed.filter(({ key }) => isBright("relayed", key)), 1);
   paintLinks(part, scene.layout.links.filter(({ key }) => isBright("links", key)), 1);
   paintReach(part);
   paintCards(part, near, 1);
@@ -63,7 +67,7 @@ function paintLinks({ context, model, layout, view, lineColours, selected, brigh
     const transport = transportOf(link.link);
     const rate = model.rates[link.key];
     const isChosen = selected && selected.section === "links" && selected.key === link.key;
-    const isUsual = isCrowded && !rate && (transport !== "stream" || layout.hosts.size > HOSTS_MAX);
+    const isUsual = isCrowded && !rate && !link.link.is_lossy && (transport !== "stream" || layout.hosts.size > HOSTS_MAX);
     if (isUsual && (isMoving || opacity < 1 || layout.links.length > RECEDED_MAX)) continue;
     const width = isChosen ? 5 : rate ? Math.min(4.5, 2 + Math.log10(1 + rate[0] + rate[1]) * 0.35) : isUsual ? 1 : 1.8;
     const look = `${transport} ${Math.round(2 * width) / 2} ${isUsual ? RECEDED : 1}`;
@@ -80,6 +84,20 @@ function paintLinks({ context, model, layout, view, lineColours, selected, brigh
     for (const link of members) addLine(context, link, view);
     context.stroke();
   }
+  context.setLineDash([]);
+}
+
+// A thin dashed line joins two hosts whose traffic is relayed. Many such lines recede, so that the links stay visible.
+function paintRelayed({ context, view, colours, bright }, pairs, opacity) {
+  if (!pairs.length) return;
+  const isCrowded = pairs.length > FEW && (!bright || opacity < 1);
+  context.globalAlpha = opacity * (isCrowded ? RECEDED : 1);
+  context.strokeStyle = colours.muted;
+  context.lineWidth = 1.2;
+  context.setLineDash(RELAYED_DASHES);
+  context.beginPath();
+  for (const pair of pairs) addLine(context, pair, view);
+  context.stroke();
   context.setLineDash([]);
 }
 
@@ -264,37 +282,59 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
   });
 }
 
-// Draw a padlock, which is crossed out if the link is unencrypted, and its throughput, never on top of a card.
-function paintBadges({ context, model, layout, view, faces, colours, bright, isBright }) {
+// The badges of the highlighted lines, the most important first. Each has the texts that it may show, the longest first.
+function badgesOf({ model, layout, bright, isBright }) {
   const hasLocks = bright || !isCrowdedWith(layout);
-  const hasLock = (link) => link.encrypted !== null && link.state === "established";
-  const told = layout.links.filter(({ key, link }) => (model.rates[key] || (hasLocks && hasLock(link))) && isBright("links", key));
+  const badges = [];
+  for (const line of layout.links.filter(({ key }) => isBright("links", key))) {
+    const { link } = line;
+    const rate = model.rates[line.key];
+    const hasLock = link.encrypted !== null && link.state === "established";
+    const marks = [link.is_lossy && "▲ lossy", link.is_punched && hasLocks && "punched"].filter(Boolean);
+    if (!rate && !marks.length && !(hasLocks && hasLock)) continue;
+    const texts = [rate && [...marks, bytesPerSecond(rate[0] + rate[1])].join(" · "), marks.join(" · ")].filter(Boolean);
+    // Without room for a text, the padlock is drawn alone.
+    if (hasLock && !link.is_lossy) texts.push("");
+    const rank = link.is_lossy ? 0 : rate || marks.length ? 2 : 3;
+    badges.push({ line, texts, rank, encrypted: link.encrypted, isWarning: link.is_lossy });
+  }
+  const pairs = layout.relayed.filter(({ key }) => isBright("relayed", key));
+  for (const line of bright || pairs.length <= FEW ? pairs : []) {
+    badges.push({ line, texts: [viaText(model, line.link)], rank: 1, encrypted: null });
+  }
+  return badges.sort((one, other) => one.rank - other.rank).slice(0, BADGES_MAX);
+}
+
+// Draw a padlock, which is crossed out if the link is unencrypted, and a text. Only a warning may cover a card.
+function paintBadges(part) {
+  const { context, view, faces, colours } = part;
   const taken = [...faces.values()].map(({ left, top, width, height }) => [left, top, left + width, top + height]);
-  told.sort((one, other) => Boolean(model.rates[other.key]) - Boolean(model.rates[one.key]));
   const isFree = (box) => !taken.some((other) => box[0] < other[2] && box[2] > other[0] && box[1] < other[3] && box[3] > other[1]);
-  for (const line of told.slice(0, BADGES_MAX)) {
-    const { key, link, one, two } = line;
-    const rate = model.rates[key];
-    const places = BADGE_PLACES.map((share) => visiblePoint(endsOf(line, view), faces.get(one), faces.get(two), share));
-    // Without room for both, the padlock is drawn alone.
-    for (const text of [...(rate ? [bytesPerSecond(rate[0] + rate[1])] : []), ...(hasLock(link) ? [""] : [])]) {
-      const width = (link.encrypted === null ? 0 : 14) + (text ? measure(text, `11px ${FAMILY}`) + 10 : 4);
+  for (const { line, texts, encrypted, isWarning } of badgesOf(part)) {
+    const places = BADGE_PLACES.map((share) => visiblePoint(endsOf(line, view), faces.get(line.one), faces.get(line.two), share));
+    for (const text of texts) {
+      const width = (encrypted === null ? 0 : 14) + (text ? measure(text, `11px ${FAMILY}`) + 10 : 4);
       const boxAt = ([x, y]) => [x - width / 2 - 2, y - 10, x + width / 2 + 2, y + 10];
-      const place = places.find((point) => isFree(boxAt(point)));
+      const place = places.find((point) => isFree(boxAt(point))) || (isWarning && text === texts.at(-1) && places[0]);
       if (!place) continue;
       taken.push(boxAt(place));
-      paintBadge(context, colours, place, { width, text, encrypted: link.encrypted });
+      paintBadge(context, colours, place, { width, text, encrypted, isWarning });
       break;
     }
   }
 }
 
-function paintBadge(context, colours, [x, y], { width, text, encrypted }) {
+function paintBadge(context, colours, [x, y], { width, text, encrypted, isWarning }) {
   context.globalAlpha = 1;
   context.fillStyle = colours.ground;
   context.beginPath();
   context.roundRect(x - width / 2, y - 9, width, 18, 9);
   context.fill();
+  if (isWarning) {
+    context.strokeStyle = colours.warn;
+    context.lineWidth = 1.4;
+    context.stroke();
+  }
   let left = x - width / 2 + 5;
   context.fillStyle = colours.muted;
   if (encrypted !== null) {
@@ -311,7 +351,7 @@ function paintBadge(context, colours, [x, y], { width, text, encrypted }) {
     context.stroke();
     left += 12;
   }
-  context.fillStyle = colours.ink;
+  context.fillStyle = isWarning ? colours.warn : colours.ink;
   context.font = `11px ${FAMILY}`;
   context.textAlign = "left";
   context.textBaseline = "middle";

@@ -2,8 +2,10 @@
 // `#container=web&host=ann&at=2026-12-23T18:30:00Z`. The fragment is never sent to the server.
 
 import { called } from "./format.mjs";
+import { linkKey } from "./model.mjs";
 
-const SECTIONS = { peers: "host", containers: "container", links: "link", services: "service", policies: "policy", namespaces: "namespace", networks: "network", ranges: "range" };
+const BETWEEN_HOSTS = ["links", "relayed"];
+const SECTIONS = { peers: "host", containers: "container", links: "link", relayed: "pair", services: "service", policies: "policy", namespaces: "namespace", networks: "network", ranges: "range" };
 
 // The selection as key-value pairs. Names are preferred; IDs are used only where a name is ambiguous.
 export function wordsOf(model, thing) {
@@ -11,7 +13,7 @@ export function wordsOf(model, thing) {
   if (!item || !(thing.section in SECTIONS)) return [];
   const word = SECTIONS[thing.section];
   if (thing.section === "peers") return [[word, hostWord(model, thing.key)]];
-  if (thing.section === "links") return [[word, hostWord(model, item.one)], ["to", hostWord(model, item.two)]];
+  if (BETWEEN_HOSTS.includes(thing.section)) return [[word, hostWord(model, item.one)], ["to", hostWord(model, item.two)]];
   if (thing.section !== "containers") return [[word, thing.key]];
   const isAlone = model.containersOf.get(item.peer).filter((key) => called(model.section("containers").get(key)) === called(item)).length === 1;
   return [[word, isAlone ? called(item) : item.container], ["host", hostWord(model, item.peer)]];
@@ -26,9 +28,10 @@ export function thingOf(model, words) {
     const found = [...model.section("containers")].find(isIt);
     return found ? { section: "containers", key: found[0] } : null;
   }
-  if (words.has("link")) {
-    const key = [words.get("link"), words.get("to") || ""].map((word) => hostOf(model, word)).sort().join("\t");
-    return model.section("links").has(key) ? { section: "links", key } : null;
+  const between = BETWEEN_HOSTS.find((section) => words.has(SECTIONS[section]));
+  if (between) {
+    const key = linkKey(hostOf(model, words.get(SECTIONS[between])), hostOf(model, words.get("to") || ""));
+    return model.section(between).has(key) ? { section: between, key } : null;
   }
   for (const [section, word] of Object.entries(SECTIONS)) {
     if (section !== "peers" && words.has(word)) return model.section(section).has(words.get(word)) ? { section, key: words.get(word) } : null;

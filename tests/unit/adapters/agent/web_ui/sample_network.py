@@ -27,8 +27,7 @@ from adapters.shared.clock import now
 from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
-from core.views.topology_map.build_snapshot import link_id
-from core.views.topology_map.snapshot import Item, Picture, Section
+from core.views.topology_map.snapshot import Item, Picture, Section, link_id
 
 SITES = ("ams", "fra", "lon", "nyc", "sin")
 SHORT_NAMES = ("ann", "bob", "cat", "dan", "eve")
@@ -67,6 +66,10 @@ class Sample:
         """Call a function with the one that draws the map."""
         return compute(self.picture)
 
+    async def routes(self, host: PeerName) -> Section:
+        """Return no routes: the sample has only the links."""
+        return {}
+
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         """Return traffic on some links of the first host."""
         return {
@@ -98,10 +101,12 @@ def sample(hosts: int, containers: int, name: str = "") -> Picture:
         all_containers[-1] = {**all_containers[-1], "name": name}
     apps = [(app, [item for item in all_containers if item["service"] == app[1]]) for app in APPS]
     services = {app[1]: _service(app, items) for app, items in apps if app[2] and items}
+    links = dict(_links(hosts, rng))
     return {
         "host": {"me": _me(names[0])},
         "peers": peers,
-        "links": dict(_links(hosts, rng)),
+        "links": links,
+        "pairs": {"all": _pairs(peers, links)},
         "containers": {
             **{f"{item['peer']}\t{item['container']}\tethwe": item for item in all_containers},
             f"{_peer(0)}\tweave:expose\tweave": _exposed(),
@@ -144,6 +149,12 @@ def _host(index: int, nickname: str, hosts: int) -> Item:
         "address": f"198.18.{index // 250}.{index % 250 + 1}", "lost_at_ms": 1_798_000_000_000 if is_down else None,
         "is_revoked": False, "admitted_by": "" if index < 2 else "ams-01" if hosts > len(SHORT_NAMES) else "ann",
     }  # fmt: skip
+
+
+def _pairs(peers: Section, links: Section) -> Item:
+    reachable = sum(bool(item["is_reachable"]) for item in peers.values())
+    direct = sum(item["state"] == "established" for item in links.values())
+    return {"direct": direct, "relayed": math.comb(reachable, 2) - direct, "is_listed": len(peers) <= MESH_MAX}
 
 
 def _links(hosts: int, rng: random.Random) -> Iterator[tuple[str, Item]]:

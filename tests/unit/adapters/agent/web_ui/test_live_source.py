@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from adapters.agent.web_ui.live_source import LiveSource
-from core.views.topology_map.build_snapshot import link_id
+from core.views.topology_map.snapshot import link_id
 from tests.unit.adapters.agent.http.sample_hosts import attach, host_with_web
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook

@@ -13,11 +13,12 @@ from adapters.agent.storage.history import History
 from adapters.agent.web_ui.past_snapshots import COLUMNS, TopologyHistory
 from core.config import Config
 from core.effects import Persist
-from core.facts.keys import attachment_key, peer_key
-from core.facts.types import AttachmentRecord, PeerRecord, put
+from core.facts.keys import attachment_key, link_key, peer_key
+from core.facts.types import AttachmentRecord, LinkRecord, PeerRecord, gone, put
 from core.types import PeerName, Ticket
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.unit.core.views.linked_hosts import star
 
 ME = PeerName("7e:00:00:00:00:01")
 CONFIG = Config(ME, "ann")
@@ -39,6 +40,22 @@ def history(tmp_path: Path) -> TopologyHistory:
     write(20, put(attachment_key("web", "ethwe"), WEB))
     history.close()
     return TopologyHistory(CONFIG, path)
+
+
+def test_past_routes_of_a_host_are_those_of_that_time(tmp_path: Path) -> None:
+    network, path = star(2), tmp_path / "history.db"
+    vps, home1, home2 = network.peers.values()
+    store = network.store
+    history = History(path, lambda: [store.delta_for(origin, 0) for origin in store.origins()], size_max=1 << 20)
+    history.begin({}, BEGIN_MS)
+    lost = store.write(Origin(vps, 1), (gone(link_key(home2), LinkRecord),))
+    history.append([(BEGIN_MS + 10_000, Persist(Ticket(1), (lost,), (), sync=True))])
+    history.close()
+    past = TopologyHistory(Config(vps, "vps"), path)
+    before, after = (json.loads(past.routes(str(BEGIN_MS + ms), home1)) for ms in (5_000, 10_000))
+    assert ([item["relays"] for item in before.values()], after) == ([{home1: [vps]}], {})
+    with pytest.raises(QueryError, match="invalid time"):
+        past.routes("yesterday", home1)
 
 
 def test_past_map_shows_the_state_at_that_time(history: TopologyHistory) -> None:

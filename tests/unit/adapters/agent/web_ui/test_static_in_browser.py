@@ -5,13 +5,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
-import queue
 import re
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -24,7 +21,18 @@ import pytest
 from core.views.topology_map.snapshot import Picture
 from tests.support import browser as browsers
 from tests.support.browser import Browser
-from tests.unit.adapters.agent.web_ui.sample_network import Sample, serve
+from tests.unit.adapters.agent.web_ui.pages import (
+    EXPORT_SCRIPT,
+    SVG,
+    await_text,
+    column,
+    details,
+    navigate,
+    served,
+    show,
+    texts_of,
+)
+from tests.unit.adapters.agent.web_ui.sample_network import Sample
 from tests.unit.core.views.topology_map.mapped_shop import MappedShop
 
 pytestmark = [
@@ -34,18 +42,7 @@ pytestmark = [
     ),
 ]
 ROOT = Path(__file__).parents[5]
-SVG = "{http://www.w3.org/2000/svg}"
 EVIL = "<img src=x onerror=alert(1)>&amp;"
-EXPORT_SCRIPT = """
-(async () => {
-  const made = URL.createObjectURL;
-  let file;
-  URL.createObjectURL = (blob) => { file = blob; return made.call(URL, blob); };
-  document.getElementById("save").click();
-  URL.createObjectURL = made;
-  return await file.text();
-})()
-"""
 
 
 @pytest.fixture(scope="module")
@@ -70,39 +67,6 @@ def browser(url: str) -> Iterator[Browser]:
 @pytest.fixture
 def page(browser: Browser) -> Browser:
     return navigate(browser, "")
-
-
-def show(browser: Browser, address: str) -> Browser:
-    """Open a URL as if it were typed into a new window."""
-    browser.open("about:blank")
-    browser.open(address)
-    browser.wait_for("document.querySelectorAll('#counts li').length > 1")
-    return browser
-
-
-def navigate(page: Browser, fragment: str) -> Browser:
-    """Navigate to a URL fragment within the page."""
-    page.evaluate(f"location.hash = {fragment!r}; document.getElementById('fit').click()")
-    # The navigation takes effect before the second animation frame.
-    page.evaluate("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
-    return page
-
-
-def texts_of(page: Browser) -> list[str]:
-    """Return all text labels of the topology map, taken from its SVG export."""
-    root = ElementTree.fromstring(page.evaluate(EXPORT_SCRIPT))
-    assert {element.tag.removeprefix(SVG) for element in root.iter()} <= {"svg", "title", "rect", "path", "text"}
-    return [element.text or "" for element in root.iter(f"{SVG}text")]
-
-
-def details(page: Browser) -> str:
-    return str(page.evaluate("document.getElementById('details').innerText"))
-
-
-def column(page: Browser, number: int) -> list[str]:
-    """Return the texts of a column of the list that is shown."""
-    rows = f"[...document.querySelectorAll('#table tbody tr')].map((row) => row.children[{number}].innerText)"
-    return list(page.evaluate(rows))
 
 
 def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: Browser, url: str) -> None:
@@ -308,26 +272,14 @@ def shop() -> MappedShop:
 @pytest.fixture
 def pictures(browser: Browser, url: str, shop: MappedShop) -> Iterator[list[Picture]]:
     """Show the healthy shop in the browser, and yield the list whose last map the page follows."""
-    source, ports, has_ended = Playback(1, 1, pictures=[shop.picture()]), queue.Queue[int](), threading.Event()
-
-    async def until_the_end(port: int) -> None:
-        ports.put(port)
-        await asyncio.to_thread(has_ended.wait)
-
-    server = threading.Thread(target=asyncio.run, args=(serve(0, source, until_the_end),))
-    server.start()
+    source = Playback(1, 1, pictures=[shop.picture()])
     try:
-        await_text(show(browser, f"http://127.0.0.1:{ports.get(timeout=browsers.TIMEOUT_S)}/"), "health", "healthy")
-        yield source.pictures
-        assert browser.console == []
+        with served(source) as address:
+            await_text(show(browser, address), "health", "healthy")
+            yield source.pictures
+            assert browser.console == []
     finally:
-        has_ended.set()
-        server.join()
         show(browser, url)
-
-
-def await_text(page: Browser, element: str, text: str) -> None:
-    page.wait_for(f"document.getElementById({element!r}).innerText.replace(/\\s+/g, ' ').includes({text!r})")
 
 
 def red_texts(page: Browser) -> set[str | None]:

@@ -10,7 +10,7 @@ import pytest
 from core.facts.keys import attachment_key, link_key
 from core.facts.types import AttachmentRecord, LinkRecord, gone, put
 from core.views.topology_map import build_snapshot as drawing
-from core.views.topology_map.build_snapshot import link_id
+from core.views.topology_map.snapshot import link_id
 from crdt.fact import Change
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, CONFIG, INCARNATION, Hosts

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from core.types import ShortId
-from core.views.topology_map.build_snapshot import link_id
 from core.views.topology_map.rates import rates
+from core.views.topology_map.snapshot import link_id
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT
 
 B, C = ShortId(2), ShortId(3)
