@@ -11,8 +11,9 @@ from adapters.agent.http.status_text import dns_text, peers_text, status_text
 from core.facts.keys import ephemeral_key, home_key, link_key
 from core.facts.removed_peers import retire
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
-from core.views.departed_hosts import without_departed
+from core.views.departed_hosts import departed_hosts, without_departed
 from core.views.topology_map.event_log import describe_changes
+from core.views.topology_map.networks import all_subnets
 from core.views.why.explain import explain
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
@@ -29,7 +30,8 @@ def texts(hosts: Hosts) -> str:
     past = hosts.past()
     status = without_departed(past.describe(), past.context.facts)
     status = replace(status, config=replace(status.config, dns=True))
-    return peers_text(status) + dns_text(status) + status_text(status)
+    subnets = all_subnets(past.context.facts, departed_hosts(past.describe(), past.context.facts))
+    return peers_text(status) + dns_text(status) + status_text(status, (), subnets)
 
 
 def test_removed_host_is_gone_with_its_links_containers_networks_and_names() -> None:
@@ -37,6 +39,7 @@ def test_removed_host_is_gone_with_its_links_containers_networks_and_names() -> 
     before = hosts.snapshot()
     assert (len(before["peers"]), len(before["links"]), len(before["containers"])) == (3, 2, 2)
     assert "withheld" in texts(hosts)
+    assert "shop_front" in texts(hosts)
     hosts.publish(ANN, retire(hosts.past().context, CAT, ()))
     after = hosts.snapshot()
     assert "cat has left" in [line.text for line in describe_changes(before, after)]
@@ -44,6 +47,7 @@ def test_removed_host_is_gone_with_its_links_containers_networks_and_names() -> 
     assert CAT not in json.dumps(after)
     assert after["networks"] == {}
     assert CAT not in texts(hosts)
+    assert "shop_front" not in texts(hosts)
     assert "Peers: 2 " in texts(hosts)
 
 
