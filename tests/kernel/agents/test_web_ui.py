@@ -40,7 +40,8 @@ def page(lab: Lab) -> Iterator[Browser]:
         browser.device(1280, 760)
         browser.colours("light")
         browser.open(URL)
-        browser.wait_for("document.getElementById('feed').textContent === 'live'")
+        # The page may be reloading, and so have no elements yet.
+        browser.wait_for("document.getElementById('feed')?.textContent === 'live'")
         # The browser aborts requests when network interfaces appear, which logs errors.
         browser.console.clear()
         browser.wait_for("/2.hosts.*2.containers.*1.fastdp/.test(document.getElementById('counts').textContent)")
