@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from core.facts.keys import underlay_key
+from core.facts.types import UnderlayRecord, put
 from core.formats.lists import NAMES_MAX
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import address_of as parsed
 from core.views.export_reach import ExportReach, export_reach
-from sim.actions import Expose
+from crdt.fact import Fact
+from sim.actions import Expose, Kill
 from sim.scenario import HostSpec
 from sim.world.names import address_of, nat_address_of, peer_name
 from tests.sim.sites import ANN, BOB, TWO_HOMES, VPS, network_of, reconfigure, replica_of
@@ -58,3 +61,23 @@ def test_export_is_settled_once_it_is_healthy_and_its_hosts_have_their_addresses
     assert not reach(network, ANN, VPS, endpoints=(healthy,)).is_settled
     assert not reach(network, ANN, endpoints=(replace(healthy, problem="unhealthy"),)).is_settled
     assert not reach(network, ANN, endpoints=(healthy,), problem="the port is taken").is_settled
+
+
+def test_host_that_is_down_does_not_delay_the_notes() -> None:
+    network = network_of(TWO_HOMES)
+    network.perform(Expose(VPS))
+    network.wait(20_000)
+    network.perform(Kill(ANN))
+    network.wait(120_000)
+    (subnet,) = replica_of(network, BOB).config.subnets
+    assert reach(network, ANN, VPS, endpoints=(replace(HEALTHY, address=subnet.lo + 7),)).is_settled
+
+
+def test_ipv6_address_is_listed_only_for_an_ipv6_endpoint() -> None:
+    network = network_of(TWO_HOMES)
+    network.wait(20_000)
+    change = put(underlay_key(), UnderlayRecord(("192.168.7.11/24", "2001:db8::5/64"), 0, 1376))
+    fact = Fact(1_000, change.key, change.kind, change.body)
+    replica_of(network, BOB).facts.absorb(replica_of(network, ANN).facts.me, [fact])
+    assert "2001:db8::5" not in reach(network, ANN).lines[1]
+    assert "2001:db8::5" in reach(network, ANN, endpoints=(replace(HEALTHY, address=parsed("fd00:7::7")),)).lines[1]

@@ -8,8 +8,10 @@ import pytest
 
 from core.facts.keys import container_key, inventory_key
 from core.facts.types import InventoryRecord, put
+from core.views.containers import NOT_ADMITTED, NOT_CONNECTED, REVOKED
 from core.views.label_sharing import label_sharing_notices
 from crdt.fact import Fact
+from sim.world.names import peer_name
 from tests.sim.sites import ANN, BOB, TWO_HOMES, VPS, network_of, reconfigure, replica_of, status_of
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.sim.watched import SimulatedNetwork
@@ -58,3 +60,13 @@ def test_host_of_an_earlier_version_is_judged_by_its_running_containers(containe
     facts = [Fact(seq, item.key, item.kind, item.body) for seq, item in enumerate(changes, 1_000)]
     replica_of(network, VPS).facts.absorb(replica_of(network, ANN).facts.me, facts)
     assert bool(notices(network)) == is_named
+
+
+@pytest.mark.parametrize("state", [REVOKED, NOT_ADMITTED])
+def test_host_that_is_not_a_member_is_not_named(monkeypatch: pytest.MonkeyPatch, state: str) -> None:
+    network = network_of(TWO_HOMES)
+    network.wait(20_000)
+    restart(network, VPS, label_prefixes=PREFIXES)
+    states = {peer_name(ANN): state, peer_name(BOB): NOT_CONNECTED}
+    monkeypatch.setattr("core.views.label_sharing.host_states", lambda *_: states)
+    assert "containers: bob;" in notices(network)[0]

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from core.kernel.bridge_restrictions import Restriction
+from core.kernel.nat_objects import NatRules
 from datapath.devices import bridge_restrictions
 from datapath.netlink.interfaces import addresses, find_created
 from tests.kernel.new_namespace import in_new_namespace, run
@@ -100,3 +101,12 @@ def test_only_the_kernels_own_address_does_not_count(mode: int, address: str, ne
     if address:
         run(f"ip address add {address} dev weave")
     assert bridge_restrictions.needed(find_created("weave"), None) == needed
+
+
+@in_new_namespace
+def test_address_added_by_hand_counts_beside_one_for_a_service() -> None:
+    create_bridge("ip address add 10.32.0.3/12 dev weave label weave:expose")
+    rules = NatRules("weave", (), (), closed=("10.32.0.0/12",))
+    assert bridge_restrictions.needed(find_created("weave"), rules) == (Restriction.NO_MULTICAST, Restriction.NO_IPV6)
+    run("ip address add 10.47.255.9/12 dev weave")
+    assert bridge_restrictions.needed(find_created("weave"), rules) == ()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from adapters.command.compose import networks
+from adapters.command.compose.host_dependencies import cut_connections
 from adapters.command.compose.situation import DockerNetwork
 from tests.unit.adapters.command.compose.situations import after, plan, shop, situation
 
@@ -107,3 +108,27 @@ def test_network_is_recreated_when_the_user_disables_its_multicast(
     project = shop({"driver_opts": {"works.weave.multicast": wanted}})
     present = {"shop_default": DockerNetwork("old", "weavenet", {"works.weave.multicast": existing})}
     assert networks.replaced(project, ["default"], situation(networks=present)) == ["shop_default"] * is_replaced
+
+
+def test_network_that_keeps_its_driver_is_not_recreated_for_the_multicast_option() -> None:
+    project = shop({"driver_opts": {"works.weave.multicast": "false"}})
+    present = {"shop_default": DockerNetwork("old", "bridge", {})}
+    assert networks.replaced(project, [], situation(networks=present)) == []
+
+
+def test_server_that_runs_nowhere_is_not_said_to_run_elsewhere() -> None:
+    project = shop(web=HOST | DEPENDS, db=BROKER)
+    assert list(cut_connections(project, {"web": ("a",), "db": ()}, ["default"], is_new=True)) == []
+
+
+def test_port_that_another_service_publishes_does_not_name_a_server_on_the_hosts_network() -> None:
+    project = shop(web={"environment": {"URL": "host.docker.internal:1883"}}, db=BROKER, hub=HOST)
+    placement = {"web": ("a",), "db": ("a",), "hub": ("b",)}
+    assert list(cut_connections(project, placement, ["default"], is_new=False)) == []
+
+
+@pytest.mark.parametrize(("server", "name"), [("My.db", "shop-my-db-1883"), ("d" * 70, "d" * 57 + "-1883")])
+def test_advised_export_has_a_valid_name(server: str, name: str) -> None:
+    project = shop(web=HOST | {"environment": {"URL": "localhost:1883"}}, db=None, **{server: BROKER})
+    (note,) = cut_connections(project, {"web": ("a",), server: ("b",)}, ["default"], is_new=True)
+    assert f"'weave service export {name} 1883 " in note
