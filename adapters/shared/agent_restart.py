@@ -13,6 +13,7 @@ from urllib.parse import quote
 
 from adapters.shared import systemd_unit
 from adapters.shared.agent_process import MARKER, running_pid
+from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import exchange
 
@@ -56,7 +57,7 @@ def _is_container_up(runtime: Path) -> bool:
         if SocketHolders(marker["docker"]).is_daemon_stopped():
             return False
         path = f"/containers/{quote(marker['name'], safe='')}/json"
-        _, body = exchange(f"unix://{marker['docker']}", "GET", path, timeout_s=QUERY_TIMEOUT_S)
+        _, body = exchange_with_docker(f"unix://{marker['docker']}", "GET", path, timeout_s=QUERY_TIMEOUT_S)
         return json.loads(body)["State"]["Status"] in ("running", "restarting")
     except TimeoutError:
         # Docker does not describe a container while it starts it.
