@@ -35,31 +35,34 @@ class _Client(NamedTuple):
     """What it calls its host."""
     ports: Sequence[str]
     """The ports of the host that its settings name."""
+    has_open_mention: bool
+    """Its settings also name the host without a port."""
     is_on_host_network: bool
 
 
 def cut_connections(
     project: Project, placement: Placement, spanning: Collection[str], *, is_new: bool
 ) -> Iterator[str]:
-    """Yield a note for each pair of services. `spanning` has the keys of our networks; only a placement that `is_new`
-    gets tentative notes."""
+    """Yield the notes. `spanning` has the keys of our networks; only a placement that `is_new` gets tentative notes."""
     for client in filter(None, (_client(project, name) for name in project.services)):
-        unconfirmed = []
+        without_evidence = []
         for server in project.services:
             hosts = [host for host in placement.get(client.name, ()) if host not in placement.get(server, ())]
             if not hosts or not placement.get(server) or not _listens_on_host(project, server):
                 continue
             if _is_client_of(project, client, server):
-                remedy = _remedy(project, client, server, hosts=hosts, placement=placement, spanning=spanning)
-                yield (
-                    f"on {listed(hosts)}, {client.name} cannot reach {server} at {client.host_name}, because "
-                    f"{server} runs elsewhere: place them on the same hosts{remedy}"
-                )
-            elif client.is_on_host_network and _published(project, server):
-                unconfirmed.append(server)
-        if unconfirmed and is_new:
+                fault = f"on {listed(hosts)}, {client.name} cannot reach {server} at {client.host_name}"
+            elif is_new and _may_be_client_of(project, client, server):
+                fault = f"if {client.name} connects to {server} at {client.host_name}, that fails on {listed(hosts)}"
+            else:
+                if is_new and client.is_on_host_network and _published(project, server):
+                    without_evidence.append(server)
+                continue
+            remedy = _remedy(project, client, server, hosts=hosts, placement=placement, spanning=spanning)
+            yield f"{fault}, because {server} runs elsewhere: place them on the same hosts{remedy}"
+        if without_evidence:
             yield (
-                f"{client.name} uses the host's network, and does not find {listed(unconfirmed)} at localhost on "
+                f"{client.name} uses the host's network, and does not find {listed(without_evidence)} at localhost on "
                 "another host; if it needs to, forward the ports to its host with 'weave service export'"
             )
 
@@ -73,10 +76,11 @@ def _client(project: Project, name: str) -> _Client | None:
     if not (mentions or is_on_host_network or owner.host_aliases):
         return None
     ports = [port for _, port in mentions if port]
-    if not all(port for _, port in mentions):
-        # The port has a setting of its own, as in MQTT_HOST and MQTT_PORT.
-        ports += re.findall(r"\b[0-9]{2,5}\b", settings)
-    return _Client(name, mentions[0][0] if mentions else names[0], ports, is_on_host_network)
+    has_open_mention = len(ports) < len(mentions) or (bool(owner.host_aliases) and not mentions)
+    if len(ports) < len(mentions):
+        # The port may have a setting of its own, as in MQTT_HOST and MQTT_PORT.
+        ports += re.findall(r"(?<![\w.])[0-9]{2,5}(?![\w.])", settings)
+    return _Client(name, mentions[0][0] if mentions else names[0], ports, has_open_mention, is_on_host_network)
 
 
 def _namespace_owner(project: Project, name: str) -> Service:
@@ -95,15 +99,21 @@ def _listens_on_host(project: Project, name: str) -> bool:
 
 def _is_client_of(project: Project, client: _Client, server: str) -> bool:
     """Return whether the Compose files show that a client connects to a server through the host."""
-    is_dependency = server in project.services[client.name].depends_on
-    if _namespace_owner(project, server).network_mode != "host":
-        names_port = any(port.published in client.ports for port in _published(project, server))
-        # Any other client finds its dependencies by their names.
-        return names_port or (is_dependency and client.is_on_host_network)
-    # The ports of this server are unknown, so it may have any that no other service publishes.
+    if any(port.published in client.ports for port in _published(project, server)):
+        return True
+    # Between two services on a network, a dependency is found by its name.
+    uses_host = client.is_on_host_network or _namespace_owner(project, server).network_mode == "host"
+    return uses_host and server in project.services[client.name].depends_on
+
+
+def _may_be_client_of(project: Project, client: _Client, server: str) -> bool:
+    """Return whether the Compose files name the host with a port that may be the server's, or with none."""
+    if client.has_open_mention:
+        return True
+    # A server on the host's network may have any port that no other service publishes.
     published = [port.published for name in project.services for port in _published(project, name)]
     names_other_port = any(port not in published for port in client.ports)
-    return is_dependency or names_other_port or not (client.is_on_host_network or client.ports)
+    return names_other_port and _namespace_owner(project, server).network_mode == "host"
 
 
 def _remedy(

@@ -24,7 +24,7 @@ def reaches(directory: Directory, service: str, address: str) -> bool:
 
 
 def advised_command(notes: str, client: str) -> str:
-    (command,) = re.findall(rf"{client} cannot reach .* run '(weave service .*?)'", notes)
+    (command,) = re.findall(rf"{client} (?:cannot reach|connects to) .* run '(weave service .*?)'", notes)
     return command
 
 
@@ -32,7 +32,7 @@ def test_advised_export_and_import_restore_the_connections_that_a_placement_cuts
     hub = server(8123) | {"network_mode": "host", "depends_on": ["broker"]}
     flows = IDLE | {"extra_hosts": [f"{GATEWAY}:host-gateway"], "environment": {"HUB": f"http://{GATEWAY}:8123"}}
     a, b = on_both(pair, "house", {"hub": hub, "flows": flows, "broker": server(80) | {"ports": ["1883:80"]}})
-    assert "cannot reach" not in a("weave compose-up $A 2>&1")
+    assert "runs elsewhere" not in a("weave compose-up $A 2>&1")
     eventually(lambda: reaches(a, "hub", "localhost:1883") and reaches(a, "flows", f"{GATEWAY}:8123"))
 
     b("weave compose-up $A=hub $B")

@@ -20,7 +20,7 @@ PARTED = "a=web b=db"
 
 def notes(words: str, web: dict, db: dict, **fields: object) -> list[str]:
     every = plan(words, shop(web=web, db=db), **fields).notes
-    return [note for note in every if "cannot reach" in note or "uses the host's network" in note]
+    return [note for note in every if "runs elsewhere" in note or "uses the host's network" in note]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,16 @@ def test_service_on_a_shared_network_is_told_to_use_the_name(settings: dict, nam
 )
 def test_server_on_the_hosts_network_is_imported(settings: dict) -> None:
     (note,) = notes(PARTED, settings, HOST)
+    assert note.startswith("if web connects to db at ")
+    assert notes("", settings, HOST, **after(PARTED, shop(web=settings, db=HOST))) == []
     assert "run 'weave service import shop-db ADDRESS:PORT --on b --network shop_default'" in note
+
+
+def test_host_name_without_a_port_may_mean_any_published_one() -> None:
+    assert notes(PARTED, {"environment": {"DB_HOST": "host.docker.internal"}}, BROKER) == [
+        "if web connects to db at host.docker.internal, that fails on a, because db runs elsewhere: place them on the "
+        "same hosts, or let web connect to db:80"
+    ]
 
 
 def test_two_services_on_the_hosts_network_need_an_address() -> None:
@@ -123,8 +132,8 @@ def test_server_that_runs_nowhere_is_not_said_to_run_elsewhere() -> None:
 
 def test_port_that_another_service_publishes_does_not_name_a_server_on_the_hosts_network() -> None:
     project = shop(web={"environment": {"URL": "host.docker.internal:1883"}}, db=BROKER, hub=HOST)
-    placement = {"web": ("a",), "db": ("a",), "hub": ("b",)}
-    assert list(cut_connections(project, placement, ["default"], is_new=False)) == []
+    placement = {"web": ("a",), "db": ("a", "b"), "hub": ("b",)}
+    assert list(cut_connections(project, placement, ["default"], is_new=True)) == []
 
 
 @pytest.mark.parametrize(("server", "name"), [("My.db", "shop-my-db-1883"), ("d" * 70, "d" * 57 + "-1883")])
