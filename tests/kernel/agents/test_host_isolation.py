@@ -37,7 +37,6 @@ pytestmark = NEEDS_PRIVILEGES
 OPTIONS = ("--docker-api=", "--resolv-conf=/dev/null", *consensus(2))
 EVERYTHING = IPV4 | IPV6 | THROUGH
 IMPORT = ("service", "import", "nas", "192.0.2.7:53", "--port=53/udp", "--on=A")
-BY_HAND = "10.47.255.9"
 
 
 @pytest.fixture(scope="module")
@@ -126,20 +125,19 @@ def test_host_on_a_compose_network_accepts_no_connection_from_other_networks(
 
 
 @pytest.mark.parametrize(
-    "script",
-    [
-        f"ip address add {BY_HAND}/12 dev weave",
-        "sysctl net.ipv6.conf.weave.disable_ipv6=0 && ip address add fd00:7::1/64 dev weave",
-        "sysctl net.ipv6.conf.weave.disable_ipv6=0 && ip address add fe80::1/64 dev weave",
-    ],
-    ids=["IPv4", "IPv6", "link-local"],
+    "address", ["10.47.255.9/12", "fd00:7::1/64", "fe80::1/64"], ids=["IPv4", "IPv6", "link-local"]
 )
-def test_address_added_by_hand_opens_the_host_until_it_is_removed(world: World, script: str) -> None:
-    world.run("A", "sh", "-c", script)
+def test_address_added_by_hand_opens_the_host_until_it_is_removed(world: World, address: str) -> None:
+    commands = [f"ip address add {address} dev weave"]
+    if ":" in address:
+        enable = ("ip address add 192.0.2.1/32 dev weave", "sysctl net.ipv6.conf.weave.disable_ipv6=0")
+        commands = [*enable, *commands, "ip address del 192.0.2.1/32 dev weave"]
+    # The pauses let the agent react to each step.
+    world.run("A", "sh", "-ec", "; sleep 0.3; ".join(commands))
     try:
         assert_is_like_a_lan(world)
     finally:
-        world.run("A", "ip", "address", "del", *script.split()[-3:])
+        world.run("A", "ip", "address", "del", address, "dev", "weave")
     expect(world, set())
 
 
