@@ -32,8 +32,8 @@ NESTED = 0x8000
 ERROR, DONE = 2, 3
 REQUEST, ACK, DUMP, INTERRUPTED = 0x1, 0x4, 0x300, 0x10
 """`NLM_F_*` flags."""
-REPLACE, EXCLUSIVE, CREATE = 0x100, 0x200, 0x400
-"""Flags for `do`: replace an existing object, fail if it exists, create it if it does not."""
+EXCLUSIVE, CREATE = 0x200, 0x400
+"""Flags for `do`: fail if the object exists, create it if it does not."""
 SOL_NETLINK = 270
 NETLINK_CAP_ACK, NETLINK_EXT_ACK, NETLINK_GET_STRICT_CHK = 10, 11, 12
 """Socket options: errors omit the request, errors include a message, and the kernel applies dump filters."""
