@@ -7,14 +7,16 @@ from dataclasses import replace
 import pytest
 
 from core.effects import DumpKernel, Effect, Execute, SetTimer
-from core.events import KernelDumped, OpsDone
-from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, Refused, Tunnel, Verb
+from core.events import KernelDumped, LinkUp, OpsDone
+from core.kernel.objects import FASTDP, EspAssociation, EspPolicy, KernelObject, OverlayFirewall, Refused, Tunnel, Verb
 from core.kernel.reconciler import RUN_TIMER
 from core.mesh.forwarding.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.protocol.messages import EspOffer, EspTaken, Hello
+from core.types import HostPort, LinkId
+from crdt.fact import Delta
 from sim.world.kernel import FakeKernel
 from tests.unit.core.frames import NEXT_SESSION, SESSION, DatapathHost
-from tests.unit.core.playbook import HIGH, config, of, sent
+from tests.unit.core.playbook import HIGH, LOW, config, hello, of, sent
 
 SPI = 0xABCDEF01
 
@@ -22,10 +24,10 @@ SPI = 0xABCDEF01
 class EspHost(DatapathHost):
     """A host with a fake kernel, and a neighbour with the same password."""
 
-    def __init__(self, **changes: object) -> None:
-        self.kernel = FakeKernel()
-        super().__init__(config(datapath=True, has_password=True, esp=True, **changes))
-        self.run_effects(self.happens(KernelDumped(())))
+    def __init__(self, kernel: FakeKernel | None = None, streams: tuple[Delta, ...] = (), **changes: object) -> None:
+        self.kernel = kernel or FakeKernel()
+        super().__init__(config(datapath=True, has_password=True, esp=True, **changes), streams)
+        self.run_effects(self.happens(KernelDumped(() if kernel is None else kernel.dump())))
 
     def run_effects(self, effects: list[Effect]) -> list[Effect]:
         """Execute kernel effects and their follow-up effects, and return all of them."""
@@ -231,3 +233,47 @@ def test_esp_offer_is_ignored_on_a_session_without_esp() -> None:
     host.receive_peer_facts(1)
     host.run_effects(host.hears(1, EspOffer(0, SPI)))
     assert not host.installed(EspPolicy, EspAssociation)
+
+
+def add_second_host_behind_the_nat(host: EspHost) -> None:
+    host.happens(LinkUp(LinkId(7), False, HostPort("10.0.0.9", 40_001), None, "7" * 16, True))
+    host.hears(7, hello(LOW, esp=True))
+    host.run_effects(host.hears(7, EspOffer(0, SPI + 7)))
+
+
+def two_hosts_behind_one_nat() -> EspHost:
+    """Return a host whose first neighbour uses ESP."""
+    host = EspHost()
+    host.connect()
+    host.run_effects(host.hears(1, EspOffer(0, SPI)))
+    host.run_effects(host.path_up(FASTDP))
+    add_second_host_behind_the_nat(host)
+    assert host.esp_policy().spi == SPI
+    return host
+
+
+@pytest.mark.parametrize("has_lost_probes", [False, True])
+def test_host_behind_a_shared_nat_keeps_the_policy_in_its_next_session(has_lost_probes: bool) -> None:
+    host = two_hosts_behind_one_nat()
+    if has_lost_probes:
+        host.path_up("sleeve")
+        host.run_effects(host.path_down(FASTDP))
+    host.link_down(1)
+    host.connect(2, NEXT_SESSION)
+    assert host.esp_policy().spi == SPI
+    host.run_effects(host.hears(2, EspOffer(0, SPI + 1)))
+    assert host.esp_policy().spi == SPI + 1
+
+
+def test_host_behind_a_shared_nat_keeps_the_policy_through_a_restart_of_this_agent() -> None:
+    before = two_hosts_behind_one_nat()
+    store = before.replica.store
+    host = EspHost(before.kernel, tuple(store.delta_for(origin, 0) for origin in store.origins()))
+    add_second_host_behind_the_nat(host)
+    assert host.esp_policy().spi == SPI
+
+
+def test_host_without_the_policy_does_not_keep_the_old_keys_of_the_other() -> None:
+    host = two_hosts_behind_one_nat()
+    host.run_effects(host.hears(1, EspOffer(1, SPI + 1)))
+    assert {item.spi for item in host.associations() if not item.is_inbound} == {SPI + 1, SPI + 7}
