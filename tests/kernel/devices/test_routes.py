@@ -117,3 +117,16 @@ def test_tunnel_counts_only_while_a_neighbour_is_routed_through_it(host: str) ->
     with closing(run_in(f"/run/netns/{host}", lambda: UnderlayCache("weave"))) as underlay:
         assert run_in(f"/run/netns/{host}", lambda: has_tunnel("192.0.2.2", "100.64.0.2"))
         assert not run_in(f"/run/netns/{host}", lambda: has_tunnel("192.0.2.2", "203.0.113.1"))
+
+
+def test_deprecated_ipv6_address_is_known_and_stays_in_the_list(host: str) -> None:
+    former, current = "2001:db8:7::1/64", "2001:db8:9::1/64"
+    link("eth0", 1500, "192.0.2.1/24")
+    for cidr in (former, current):
+        ip("addr", "add", cidr, "dev", "eth0", "nodad")
+    with closing(run_in(f"/run/netns/{host}", lambda: UnderlayCache("weave"))) as underlay:
+        run_in(f"/run/netns/{host}", lambda: underlay.read(["192.0.2.2"]))
+        assert not underlay.deprecated
+        ip("addr", "change", former, "dev", "eth0", "nodad", "preferred_lft", "0")
+        assert former in run_in(f"/run/netns/{host}", lambda: underlay.read(["192.0.2.2"]))[0]
+        assert underlay.deprecated == {former}
