@@ -88,4 +88,6 @@ def test_extra_fields_from_newer_versions_are_ignored(message: Message, extras: 
 @settings(max_examples=50, deadline=None)
 def test_hello_from_an_older_version_decodes_with_default_fields(message: Hello) -> None:
     older = msgpack.packb(msgpack.unpackb(wire.encode(message))[:9])
-    assert wire.decode(older) == replace(message, transports="fastdp", trusts=False, esp=False, addresses="")
+    assert wire.decode(older) == replace(
+        message, transports="fastdp", trusts=False, esp=False, addresses="", source_port=0
+    )

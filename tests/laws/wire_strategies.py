@@ -54,6 +54,7 @@ HELLOS = st.builds(
     st.booleans(),
     st.booleans(),
     st.sampled_from(("10.0.0.1 10.0.0.2", "fd00::1 fd00::2")),
+    st.integers(1, 65535),
 )
 MESSAGES: st.SearchStrategy[Message] = st.one_of(
     HELLOS,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import msgpack
 import pytest
 
@@ -10,6 +12,7 @@ from core.protocol import wire
 from core.protocol.messages import Deltas, Digest, Have, Heartbeat
 from crdt.fact import STREAM_SIZE_MAX, Change, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, hello
 
 
 @pytest.mark.parametrize(
@@ -69,3 +72,15 @@ def test_heartbeat_digest_and_have_messages_stay_within_their_size_budget() -> N
     assert len(wire.encode(Heartbeat())) == 5
     assert len(wire.encode(Digest(1))) == 20
     assert len(wire.encode(Have(((Origin("7e:21:4a:70:2f:45", 1), 77),)))) <= 24
+
+
+@pytest.mark.parametrize("addresses", ["", "192.0.2.1 192.0.2.2"])
+def test_source_port_is_appended_to_a_hello_after_the_addresses(addresses: str) -> None:
+    without = hello(HIGH, addresses=addresses)
+    frame = wire.encode(replace(without, source_port=40_000))
+    assert wire.decode(frame) == replace(without, source_port=40_000)
+    *known, sent_addresses, port = msgpack.unpackb(frame)
+    assert (sent_addresses, port) == (addresses, 40_000)
+    assert msgpack.unpackb(wire.encode(without)) == ([*known, addresses] if addresses else known)
+    with pytest.raises(PeerFault, match="not an integer from 0"):
+        wire.decode(msgpack.packb([*known, addresses, 65_536]))

@@ -222,3 +222,15 @@ def test_only_the_dialling_end_opens_the_stream_at_the_port_it_connected_to() ->
             host_config, hello_message, Session(LinkId(1), outbound, remote, None, 0, 0, 0, SESSION, False)
         )
         assert (policy.remote.port, policy.stream_port) == (7000, expected_port)
+
+
+@pytest.mark.parametrize(("source_port", "reported"), [(0, ()), (40_000, ()), (33_000, (40_000, 20_001))])
+def test_ports_are_published_on_request_once_the_sleeve_works_if_a_nat_has_changed_the_tcp_port(
+    source_port: int, reported: tuple[int, ...]
+) -> None:
+    host = DatapathHost()
+    host.accept(1, source_port=source_port)
+    host.path_up(FASTDP)
+    assert host.link_fact.nat_ports == ()
+    host.path_up(SLEEVE, address="10.0.0.9:20001")
+    assert host.link_fact.nat_ports == reported
