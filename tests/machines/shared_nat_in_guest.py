@@ -27,7 +27,11 @@ NAME = "nat"
 PASSWORD = ("env", "WEAVE_PASSWORD=correct horse battery")
 OPTIONS = ("--docker-api=", "--proxy=false", "--plugin=false", "--no-dns")
 ADDRESSES = {"V": "10.32.0.1", "A": "10.32.0.2"}
-MASQUERADE = "table ip nat { chain out { type nat hook postrouting priority 100; oifname to-V masquerade; }; }"
+ROUTER_RULES = """table ip router {
+    chain out { type nat hook postrouting priority 100; oifname to-V masquerade; }
+    chain in { type filter hook input priority 0; iifname to-V ct state new drop; }
+}"""
+"""If the router accepted the server's first ESP packet itself, that flow would keep A's from being translated."""
 PING_INTERVAL_S = 0.05
 SETTLE_S = 12
 """By then, old keys are retired, and a link whose probes fail has fallen back to the sleeve."""
@@ -54,7 +58,7 @@ def launch(lab: Lab, host: str, *peers: str) -> None:
 
 def build_network(lab: Lab) -> None:
     run(lab, "router", "sysctl", "-qw", "net.ipv4.ip_forward=1")
-    run(lab, "router", "nft", MASQUERADE)
+    run(lab, "router", "nft", ROUTER_RULES)
     for host in "AB":
         run(lab, host, "ip", "route", "add", "default", "via", lab.address("router", host))
     server = lab.address("V", "router")
