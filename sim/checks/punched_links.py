@@ -13,6 +13,7 @@ from core.kernel.objects import SLEEVE, Identity, NextHop
 from sim.checks.working_paths import are_connected
 from sim.simulation import Simulation
 from sim.world.host import Host
+from sim.world.nat import PortMapping
 
 SKEW_MAX_US = 2_000_000
 """The difference between two clocks that the manual allows."""
@@ -35,14 +36,28 @@ def _can_be_linked(simulation: Simulation, one: Host, other: Host, members: list
     if len(simulation.world.hosts) > one.config.full_mesh_max or _may_be_excluded(simulation, one, other):
         return False
     for host, far in (pair, pair[::-1]):
-        nat = network.nat(host.index)
-        is_seen = any(are_connected(host, witness) and network.nat(witness.index) is None for witness in members)
+        servers = [it for it in members if are_connected(host, it) and network.nat(it.index) is None]
         knows_own_address = network.lans.underlay(host.index) is not None
-        has_path = nat is not None and not nat.changes_ports and network.carries(host.index, far.index, SLEEVE)
-        if not (is_seen and knows_own_address and has_path and host.config.discovery and not host.config.trusted):
+        has_path = _has_predictable_ports(simulation, host, servers) and network.carries(host.index, far.index, SLEEVE)
+        if not (servers and knows_own_address and has_path and host.config.discovery and not host.config.trusted):
             return False
     has_one_password = one.keys == other.keys and None not in one.keys
     return has_one_password and abs(one.clock.skew_us - other.clock.skew_us) <= SKEW_MAX_US
+
+
+def _has_predictable_ports(simulation: Simulation, host: Host, servers: list[Host]) -> bool:
+    """Return whether a host's NAT keeps ports, or assigns one per inside port and a server sees that of the sleeve."""
+    network = simulation.world.network
+    nat = network.nat(host.index)
+    assert nat is not None, "only hosts behind NATs are checked"
+    if nat.mapping is not PortMapping.PER_PORT:
+        return nat.mapping is PortMapping.KEPT
+    return host.config.datapath and any(
+        server.config.datapath
+        and network.carries(host.index, server.index, SLEEVE)
+        and network.carries(server.index, host.index, SLEEVE)
+        for server in servers
+    )
 
 
 def _may_be_excluded(simulation: Simulation, one: Host, other: Host) -> bool:
