@@ -63,7 +63,7 @@ class SimultaneousOpens:
         """The punched connections that the NATs may remember."""
 
     def begin(self, host: Host, effect: Punch) -> None:
-        """Start an attempt. Its agent learns only of a success."""
+        """Start an attempt. Its agent learns only of a success, or of another password."""
         now_us = self._clock()
         attempt = Attempt(host, host.life, effect, now_us)
         self._attempts = [other for other in self._attempts if now_us - other.begun_us < ATTEMPT_US]

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from hashlib import blake2b
 
 from core.effects import Answer, Dial, Effect, Hangup, Persist, Punch, Send, SetTimer
-from core.events import Event, KernelDumped, LinkUp, OpsDone, Received
+from core.events import DialFailed, Event, KernelDumped, LinkUp, OpsDone, Received
 from core.protocol.messages import Buckets, Deltas, Message
 from crdt.fact import Delta
 
@@ -54,7 +54,7 @@ def event_text(event: Event) -> str:
     if isinstance(event, OpsDone):
         results = ", ".join(f"{op.verb.value} {' '.join(op.object.key)}: {result}" for op, result in event.results)
         return f"OpsDone {results}"
-    if isinstance(event, LinkUp) and event.punched_for is not None:
+    if isinstance(event, LinkUp | DialFailed) and event.punched_for is not None:
         # The field is not in the `repr`, so that the hashes of stored scenarios stay the same.
         return f"{event!r} punched for {event.punched_for}"
     return repr(event)

@@ -83,9 +83,9 @@ def test_homes_behind_ipv6_firewalls_connect_directly() -> None:
 
 
 @MATRIX
-def test_home_behind_a_nat_that_changes_ports_stays_relayed_and_the_doctor_says_why() -> None:
+def test_home_behind_a_nat_with_a_port_per_destination_stays_relayed_and_the_doctor_says_why() -> None:
     with running_lab(two_homes(new_name(), (CHANGES_PORTS, REJECTS))) as lab:
-        advice = "attempts at hole punching have failed: a NAT changes the port"
+        advice = "attempts at hole punching have failed: the NAT of this host changes the port"
         report = eventually_contains(lambda: lab.run("A", "weave", "doctor").stdout, advice, timeout_s=SLOW_TIMEOUT_S)
         assert f"behind a NAT at {NAT_OF_B}" in report
         assert "start the agent" not in report
