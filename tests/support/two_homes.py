@@ -33,6 +33,8 @@ class Router(NamedTuple):
 
 DROPS, REJECTS, ACCEPTS = Router(), Router(unsolicited="reject"), Router(unsolicited="accept")
 CHANGES_PORTS = Router(translation="masquerade fully-random")
+MAPS_PORTS = Router(translation="meta l4proto { tcp, udp } masquerade to :20000-29999")
+"""Like most providers' NATs, it changes the source port, but in the same way for all destinations."""
 
 
 def two_homes(

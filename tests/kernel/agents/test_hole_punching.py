@@ -14,12 +14,13 @@ from core.version import VERSION
 from tests.kernel.agents.transport_lab import NUMBERS, address, connection_line, reaches, running_lab
 from tests.kernel.packets_each_ms import Pings
 from tests.support.marks import NEEDS_PRIVILEGES
-from tests.support.releases import VERSION_0_15_0, released_weave
+from tests.support.releases import VERSION_0_15_0, VERSION_0_16_0, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.two_homes import (
     ACCEPTS,
     CHANGES_PORTS,
     DROPS,
+    MAPS_PORTS,
     NAT_OF_B,
     PASSWORD,
     REJECTS,
@@ -74,6 +75,16 @@ def test_homes_behind_nats_that_keep_ports_connect_directly(routers: tuple[Route
         assert_works_without_the_server(lab)
 
 
+@pytest.mark.parametrize(
+    "router_of_a", [pytest.param(REJECTS, id="one"), pytest.param(MAPS_PORTS, id="both", marks=MATRIX)]
+)
+def test_homes_behind_nats_that_change_ports_connect_directly(router_of_a: Router) -> None:
+    with running_lab(two_homes(new_name(), (router_of_a, MAPS_PORTS))) as lab:
+        wait_for_link(lab)
+        assert f"{NAT_OF_B}:2" in connection_line(lab, "A", "B")
+        assert_works_without_the_server(lab)
+
+
 @MATRIX
 def test_homes_behind_ipv6_firewalls_connect_directly() -> None:
     with running_lab(two_homes(new_name(), (CHANGES_PORTS, CHANGES_PORTS), has_ipv6=True)) as lab:
@@ -93,17 +104,23 @@ def test_home_behind_a_nat_with_a_port_per_destination_stays_relayed_and_the_doc
         assert reaches(lab, "A.a", address(lab, "B", "b"))
 
 
+def launch_release(lab: Lab, name: str, weave: str, *options_at_home: str) -> str:
+    """Start all hosts with a release, and return the address of B's container once A's reaches it."""
+    for host in "VAB":
+        joining = () if host == "V" else (*options_at_home, "--ipalloc-init=observer", SERVER)
+        options = ("--docker-api=", "--no-dns", "--password", PASSWORD, "--name", peer_name(name, host), *joining)
+        run(lab, host, weave, "launch", *options)
+    run(lab, "A", weave, "attach", str(lab.namespace("A", "a").path))
+    target = run(lab, "B", weave, "attach", str(lab.namespace("B", "b").path))
+    eventually(lambda: reaches(lab, "A.a", target), "traffic between the homes")
+    return target
+
+
 @pytest.mark.nightly("an upgrade and a downgrade of three hosts")
 def test_traffic_continues_through_an_upgrade_both_options_and_a_downgrade(tmp_path: Path) -> None:
     old_weave, name = released_weave(VERSION_0_15_0, tmp_path), new_name()
     with running_lab(two_homes(name, options=None)) as lab, ExitStack() as stack:
-        for host in "VAB":
-            joining = () if host == "V" else ("--ipalloc-init=observer", SERVER)
-            options = ("--docker-api=", "--no-dns", "--password", PASSWORD, "--name", peer_name(name, host), *joining)
-            run(lab, host, old_weave, "launch", *options)
-        run(lab, "A", old_weave, "attach", str(lab.namespace("A", "a").path))
-        target = run(lab, "B", old_weave, "attach", str(lab.namespace("B", "b").path))
-        eventually(lambda: reaches(lab, "A.a", target), "relayed traffic")
+        target = launch_release(lab, name, old_weave)
         pings = Pings(str(lab.namespace("A", "a").path), target, PING_INTERVAL_S)
         pings.begin()
         stack.callback(pings.end)
@@ -115,5 +132,30 @@ def test_traffic_continues_through_an_upgrade_both_options_and_a_downgrade(tmp_p
             assert f"{VERSION} ->" in run(lab, host, old_weave, "upgrade", "--force")
         eventually(lambda: reaches(lab, "A.a", target), "relayed traffic")
         assert not has_punched_link(lab)
+    assert pings.sent > 100
+    assert pings.lost_s < PAUSE_MAX_S
+
+
+@pytest.mark.nightly("an upgrade and a downgrade of three hosts")
+@pytest.mark.parametrize("router_of_b", [ACCEPTS, MAPS_PORTS], ids=["keeps ports", "changes ports"])
+def test_traffic_on_a_punched_link_continues_through_an_upgrade_from_0_16_and_back(
+    tmp_path: Path, router_of_b: Router
+) -> None:
+    old_weave, name = released_weave(VERSION_0_16_0, tmp_path), new_name()
+    is_linked_in_any_mix = router_of_b is not MAPS_PORTS
+    with running_lab(two_homes(name, (REJECTS, router_of_b), options=None)) as lab, ExitStack() as stack:
+        target = launch_release(lab, name, old_weave, "--hole-punching")
+        if is_linked_in_any_mix:
+            wait_for_link(lab)
+        pings = Pings(str(lab.namespace("A", "a").path), target, PING_INTERVAL_S)
+        pings.begin()
+        stack.callback(pings.end)
+        for weave, hosts in (("weave", "AVB"), (old_weave, "BVA")):
+            for host in hosts:
+                run(lab, host, weave, "upgrade", "--force")
+                if is_linked_in_any_mix or (weave, host) == ("weave", "B"):
+                    wait_for_link(lab)
+        eventually(lambda: reaches(lab, "A.a", target), "traffic after the downgrade")
+    print(f"{pings.lost_s:.2f} s of pings were lost")
     assert pings.sent > 100
     assert pings.lost_s < PAUSE_MAX_S
