@@ -57,13 +57,15 @@ def nat_ports(facts: FactIndex, peer: PeerName, reached: Collection[PeerName]) -
 
 
 def reported_ports(facts: FactIndex, peer: PeerName) -> Iterator[NatPorts]:
-    """Yield the valid reports that a NAT changes the IPv4 ports of a host."""
+    """Yield the valid reports that a NAT changes the IPv4 ports of a host. O(peers)."""
     for witness, host, link in sightings(facts, peer):
         is_valid = len(link.nat_ports) == 2 and all(0 < port <= PORT_MAX for port in link.nat_ports)
-        if is_valid and ":" not in host and not _is_behind(facts, witness, host):
+        if is_valid and ":" not in host and not _is_hairpinned(facts, peer, witness, host):
             yield NatPorts(witness, host, *link.nat_ports)
 
 
-def _is_behind(facts: FactIndex, witness: PeerName, nat: str) -> bool:
-    """Return whether a witness is behind the same NAT. Hairpinning may show it ports that are of no use outside."""
-    return any(sighting.host == nat for sighting in sightings(facts, witness))
+def _is_hairpinned(facts: FactIndex, peer: PeerName, witness: PeerName, nat: str) -> bool:
+    """Return whether a host has dialled a witness at its own NAT's address. Those ports may be of no use outside."""
+    link = facts.get(peer, link_key(witness), LinkRecord)
+    address = None if link is None else parse_address(link.address)
+    return address is not None and address.host == nat

@@ -18,7 +18,7 @@ from core.types import PeerName
 
 
 def nat_behaviour(facts: FactIndex, host: PeerName, reached: Collection[PeerName]) -> NatBehaviour:
-    """Return what is known about the NAT of a host with `--hole-punching`. O(peers) for each witness."""
+    """Return what is known about the NAT of a host with `--hole-punching`. O(peers)."""
     reports = list(reported_ports(facts, host))
     current = [report for report in reports if report.witness in reached]
     # The sleeve has one inside port, so a NAT that ignores the destination shows all witnesses the same one.
