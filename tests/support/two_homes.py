@@ -107,9 +107,6 @@ def _home(home: str, number: int, *, has_ipv6: bool) -> list[str]:
     ipv4 = [
         f"ip -4 addr flush dev {device} && ip addr add 192.168.7.{number}/24 dev {device}",
         "ip route add default via 192.168.7.1",
-        # Some tuning guides set this, and hole punching depends on retransmitted SYNs.
-        "sysctl -qw net.ipv4.tcp_syn_retries=1",
-        "[ ! -e /proc/sys/net/ipv4/tcp_syn_linear_timeouts ] || sysctl -qw net.ipv4.tcp_syn_linear_timeouts=0",
     ]
     ipv6 = [
         f"ip addr add 2001:db8:{home}:7::{number}/64 dev {device} nodad",

@@ -65,6 +65,9 @@ def assert_works_without_the_server(lab: Lab) -> None:
 )
 def test_homes_behind_nats_that_keep_ports_connect_directly(routers: tuple[Router, Router]) -> None:
     with running_lab(two_homes(new_name(), routers)) as lab:
+        for host in "AB":
+            # Some tuning guides limit the retransmission of SYNs, on which hole punching depends.
+            run(lab, host, "sysctl", "-qew", "net.ipv4.tcp_syn_retries=1", "net.ipv4.tcp_syn_linear_timeouts=0")
         wait_for_link(lab)
         assert f"{NAT_OF_B}:6" in connection_line(lab, "A", "B")
         assert " encrypted " in connection_line(lab, "A", "B")
