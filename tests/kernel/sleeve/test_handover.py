@@ -240,3 +240,30 @@ def test_frames_move_between_punched_ports_and_the_usual_one_without_loss(
         # The punched ports are closed once the last tunnel has taken over.
         one.wait(lambda: not uses(one, 61_001) and not uses(one, 61_002), seconds=3 * LINGER_MS / 1000)
     assert pings.lost == 0
+
+
+def test_punched_tunnel_from_the_same_port_to_another_one_gets_its_own_socket(
+    encrypted: tuple[SleeveHost, SleeveHost],
+) -> None:
+    """The first host is behind a NAT that changes ports, so it punches from the sleeve's own port each time."""
+    one, two = encrypted
+    with Pings(one) as pings:
+        for port in (61_001, 61_002):
+            for host, other, local_port, remote_port in ((one, two, UDP_PORT, port), (two, one, port, UDP_PORT)):
+                desired = replace(
+                    tunnel(other.number, f"198.18.0.{other.number}", outbound=host is one, is_sealed=True),
+                    session=f"{port:016}",
+                    port=remote_port,
+                    punched_from=f"198.18.0.{host.number}",
+                    punched_port=local_port,
+                )
+                host.run(partial(host.sleeve.set_tunnel, desired, desired.session.encode() * 2))
+                # Each end must aim at the new port by itself: a NAT would drop a packet that it could follow.
+                host.wait(partial(has_socket, host, local_port, remote_port))
+            for host in encrypted:
+                host.wait_for(1.5)
+    assert pings.lost == 0
+
+
+def has_socket(host: SleeveHost, local_port: int, remote_port: int) -> bool:
+    return bool(host.sh("ss", "-Huan", f"sport = :{local_port} and dport = :{remote_port}").stdout)
