@@ -24,7 +24,7 @@ from core.facts.removed_peers import Position, position, retire
 from core.facts.types import NodeRecord, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
 from core.ipam.peer_names import PeerLabels
-from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
+from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, has_left, required_voters, waits_indefinitely
 from core.ipam.removal.takeover_votes import attempts_of, removable, takeovers, unanswered
 from core.ipam.removal.unreachable_peers import removal_caveat
 from core.ipam.ring.owned_ranges import Space
@@ -425,19 +425,41 @@ class Takeover:
         names = self._display_names(record.targets)
         if not missing:
             return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
+        left = [peer for peer in missing if has_left(self._context, peer)]
+        silent = [peer for peer in missing if peer not in left]
         if WEAVE_NET in record.targets:
-            command = "kubectl delete node" if self._context.config.is_node else "weave import --finish --dead"
+            return self._unanswered_in_migration(silent, left)
+        remove_all = f"'weave rmpeer {self._typed(record.targets)} {self._labels.typed(missing)}'"
+        if not silent:
             return (
-                f"the migration cannot be finished: {self._labels.listed(missing)} did not answer within "
-                f"{ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try again; or, if they are "
-                f"gone for good, wait a minute and run '{command} {self._labels.typed(missing)}'"
+                f"{names} cannot be removed on its own: {self._still_voting(left)}; nothing was changed. Unless "
+                f"weavenet was launched there again, remove all at once: {remove_all}"
+            )
+        departures = f". In addition, {self._still_voting(left)}; that command removes such hosts too" if left else ""
+        return (
+            f"{names} cannot be removed safely: {self._labels.listed(silent)} may have received addresses from it "
+            f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try "
+            f"again; or, if they are also gone, remove all at once: {remove_all}; or add --force, at the risk of "
+            f"duplicate addresses{removal_caveat(self._context, silent)}{departures}"
+        )
+
+    def _unanswered_in_migration(self, silent: list[PeerName], left: list[PeerName]) -> str:
+        command = "kubectl delete node" if self._context.config.is_node else "weave import --finish --dead"
+        if not silent:
+            return (
+                f"the migration cannot be finished: {self._still_voting(left)}; nothing was changed. Unless weavenet "
+                f"was launched there again, run '{command} {self._labels.typed(left)}'"
             )
         return (
-            f"{names} cannot be removed safely: {self._labels.listed(missing)} may have received addresses from it "
-            f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try "
-            f"again; or, if they are also gone, remove all at once: 'weave rmpeer {self._typed(record.targets)} "
-            f"{self._labels.typed(missing)}'; or add --force, at the risk of duplicate "
-            f"addresses{removal_caveat(self._context, missing)}"
+            f"the migration cannot be finished: {self._labels.listed(silent)} did not answer within "
+            f"{ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try again; or, if they are "
+            f"gone for good, wait a minute and run '{command} {self._labels.typed((*silent, *left))}'"
+        )
+
+    def _still_voting(self, left: list[PeerName]) -> str:
+        return (
+            f"{self._labels.listed(left)} {'has' if len(left) == 1 else 'have'} left with 'weave reset', but such a "
+            "host must respond for about a day afterwards, because it may have rejoined unnoticed"
         )
 
     def _answer_early(self, missing: tuple[PeerName, ...], explanation: str) -> None:
@@ -471,6 +493,8 @@ def resolve_targets(
         if matches[0] == context.me:
             typed = shlex.quote(name)
             return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {typed}' on another host"
+        if context.network.reachable(matches[0]) and has_left(context, matches[0]):
+            return f"{name} has left with 'weave reset', but its links have not timed out: try again in a minute"
         if context.network.reachable(matches[0]):
             why = "two owners would allocate the same addresses"
             return f"{name} is connected, or was a minute ago: stop it first and wait, because {why}"
