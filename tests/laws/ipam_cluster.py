@@ -167,6 +167,10 @@ class Host:
     def vacate(self, then: Callable[[], None]) -> None:
         then()
 
+    def await_receipt(self, then: Callable[[str], None]) -> None:
+        """These hosts have no sessions, over which a receipt could arrive; `tests/sim/test_reset.py` tests those."""
+        then("")
+
     def stay(self) -> None:
         """These hosts have no containers to serve."""
 

@@ -107,8 +107,9 @@ def test_only_an_unused_slot_yields_its_address(claimant: HostIndex, containers:
     assert len(network.slots(A)) == 1
 
 
-def test_an_unused_slot_does_not_prevent_the_reset_of_a_disconnected_host() -> None:
-    network = Network(hosts=tuple(replace(host, among=(A,)) for host in (SERVER, HOME)))
+def test_an_unused_slot_does_not_prevent_the_reset_of_a_disconnected_ephemeral_host() -> None:
+    home = replace(HOME, ephemeral_ms=600_000)
+    network = Network(hosts=tuple(replace(host, among=(A,)) for host in (SERVER, home)))
     network.perform(CutPower(A))
     network.wait(70_000)
     network.clear_history()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from core.config import SeedMode
 from core.events import Leave
-from core.facts.types import AttachmentRecord, put
+from core.facts.types import AttachmentRecord, HomeRecord, put
 from core.persistence.previous_incarnations import previous_facts
 from core.types import address_of
 from tests.laws.ipam_cluster import Cluster, Host
@@ -74,7 +74,8 @@ def test_reset_fails_with_advice_if_no_successor_confirms() -> None:
     expire_handover(last)
     assert last.reply(request) == (
         "! no peer has confirmed taking over this host's addresses (tried: h1, h2): try again when 'weave status "
-        "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host"
+        "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host; that "
+        "reset disconnects this host's containers and deletes its state"
     )
     retry = last.allocate("c")
     last.commit()
@@ -135,6 +136,17 @@ def test_reset_of_a_host_without_a_ring_deletes_its_attachments() -> None:
     host.commit()
     assert host.reply(request) == ""
     assert list(host.context.facts.of(host.name, AttachmentRecord)) == []
+
+
+def test_a_range_that_arrives_during_the_last_step_is_handed_over_too() -> None:
+    cluster, h1, h2, last = three_hosts()
+    request = leave(last)
+    while last.context.facts.of(last.name, HomeRecord):
+        cluster.exchange()
+    h2.do(lambda: h2.allocator.space.grant_one(last.name))
+    cluster.settle(1000)
+    assert last.reply(request) == ""
+    assert "h3" not in dict(shares(h1))
 
 
 def test_second_concurrent_reset_is_rejected() -> None:

@@ -174,12 +174,10 @@ def test_reset_does_not_transfer_blocks_to_a_host_of_another_ring() -> None:
     )
 
 
-def test_last_host_of_a_ring_resets_without_a_successor_after_a_gossip_delay() -> None:
+def test_last_host_of_a_ring_resets_without_a_successor() -> None:
     cluster, (h1, h2) = split_cluster()
     request = leave(h2)
     cluster.exchange()
-    assert h2.reply(request) is None
-    cluster.settle(1_000)
     assert h2.reply(request) == ""
     assert home_record(h2) is None
     assert h1.context.facts.get(h2.name, decided_key(h2.config.universe), SeedAccepted) is None

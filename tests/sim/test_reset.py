@@ -1,0 +1,160 @@
+"""Tests that `weave reset` succeeds only once another host has saved that this host has left, whatever it owned."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.effects import Answer, Ok, Refusal
+from core.events import Leave, RemovePeers
+from core.health.problems import Problem
+from core.ipam.removal.receipts import Receipts
+from sim.actions import Attach, Cut, CutPower, Delay, Heal, HostIndex, Retire, Start
+from sim.scenario import HostSpec
+from tests.sim.operators import problems_of
+from tests.unit.sim.watched import A, B, C, SimulatedNetwork
+
+SERVER, HOME = HostSpec("server"), HostSpec("home", (A,), behind_nat=True)
+KINDS = {
+    "owns addresses": ((SERVER, HOME), "seed"),
+    "owns no address": ((replace(SERVER, among=(A,)), replace(HOME, among=(A,))), "seed"),
+    "has no ring": ((SERVER, HOME), "consensus"),
+    "allocates nothing": ((replace(SERVER, among=(A,)), replace(HOME, universe="none")), "seed"),
+}
+every_kind = pytest.mark.parametrize("kind", KINDS)
+
+
+def network_of(kind: str) -> SimulatedNetwork:
+    hosts, ring = KINDS[kind]
+    network = SimulatedNetwork(hosts, ring=ring, kernels=False, allow=("two-rings",))
+    network.wait(40_000)
+    network.clear_history()
+    return network
+
+
+def reset(network: SimulatedNetwork, host: HostIndex) -> None:
+    """Reset a host for good. Unlike `Retire`, this needs no ring."""
+    network.simulation.retired.add(host)
+    network.simulation.command(network.world.hosts[host], "", "reset", Leave())
+
+
+def replies(network: SimulatedNetwork, host: HostIndex) -> list[Ok | Refusal]:
+    effects = (effect for _, index, _, effects in network.history if index == host for effect in effects)
+    return [effect.reply for effect in effects if isinstance(effect, Answer)]
+
+
+def await_reply(network: SimulatedNetwork, host: HostIndex) -> Ok | Refusal:
+    for _ in range(6_000):
+        if replies(network, host):
+            break
+        network.wait(10)
+    (reply,) = replies(network, host)
+    return reply
+
+
+def is_anyone_missed(network: SimulatedNetwork) -> bool:
+    return any(problem.kind == Problem.PEER_UNREACHABLE for problem in problems_of(network, A))
+
+
+def slow_down(network: SimulatedNetwork) -> None:
+    network.perform(Delay(A, B, 900_000, 0, 0), Delay(B, A, 900_000, 0, 0))
+
+
+@every_kind
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_a_power_failure_of_the_other_host_does_not_undo_a_reset(kind: str, is_slow: bool) -> None:
+    network = network_of(kind)
+    if is_slow:
+        slow_down(network)
+    reset(network, B)
+    assert await_reply(network, B) == Ok("")
+    network.perform(CutPower(A), Start(A))
+    network.wait(90_000)
+    assert not is_anyone_missed(network)
+
+
+@every_kind
+def test_a_neighbour_that_knows_no_receipts_has_the_last_facts(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Receipts, "_asks_for_receipt", lambda *_: False)
+    network = network_of(kind)
+    slow_down(network)
+    reset(network, B)
+    assert await_reply(network, B) == Ok("")
+    if kind == "owns addresses":
+        network.perform(CutPower(A), Start(A))
+    network.wait(90_000)
+    assert not is_anyone_missed(network)
+
+
+@every_kind
+def test_an_unconfirmed_reset_fails_and_can_be_repeated(kind: str) -> None:
+    network = network_of(kind)
+    network.perform(Cut(B, A))
+    network.simulation.operate(network.world.hosts[B], Leave())
+    reply = await_reply(network, B)
+    assert isinstance(reply, Refusal)
+    assert reply.why.startswith("no peer has confirmed")
+    network.perform(Heal())
+    network.wait(60_000)
+    network.clear_history()
+    reset(network, B)
+    assert await_reply(network, B) == Ok("")
+
+
+@every_kind
+def test_an_isolated_host_is_refused_and_told_what_force_destroys(kind: str) -> None:
+    network = network_of(kind)
+    network.perform(CutPower(A))
+    network.wait(90_000)
+    network.simulation.operate(network.world.hosts[B], Leave())
+    reply = await_reply(network, B)
+    assert isinstance(reply, Refusal)
+    (line,) = reply.why.splitlines()
+    assert line.startswith("no peer is reachable")
+    assert line.endswith("that reset disconnects this host's containers and deletes its state")
+
+
+@every_kind
+def test_the_last_host_needs_no_confirmation(kind: str) -> None:
+    network = network_of(kind)
+    reset(network, B)
+    assert await_reply(network, B) == Ok("")
+    network.simulation.operate(network.world.hosts[A], Leave())
+    assert await_reply(network, A) == Ok("")
+
+
+def test_the_last_two_hosts_can_leave_at_once() -> None:
+    network = network_of("has no ring")
+    for host in network.world.hosts:
+        network.simulation.operate(host, Leave())
+    assert [await_reply(network, host) for host in (A, B)] == [Ok(""), Ok("")]
+
+
+def test_two_leaving_hosts_do_not_confirm_for_each_other() -> None:
+    network = SimulatedNetwork((SERVER, HostSpec("b", (A,)), HostSpec("c", (A, B))), ring="consensus", kernels=False)
+    network.wait(40_000)
+    network.perform(Cut(B, A), Cut(C, A))
+    for host in (B, C):
+        network.simulation.operate(network.world.hosts[host], Leave())
+    assert [type(await_reply(network, host)) for host in (B, C)] == [Refusal, Refusal]
+
+
+def test_rmpeer_does_not_ask_for_the_start_of_a_host_that_has_left() -> None:
+    network = SimulatedNetwork((SERVER, HostSpec("b", (A,)), HostSpec("c", (A,))))
+    network.perform(Attach(A, "one"))
+    network.wait(20_000)
+    network.perform(Retire(C))
+    network.wait(20_000)
+    network.perform(Retire(B, with_reset=False))
+    network.wait(120_000)
+    network.clear_history()
+    network.simulation.operate(network.world.hosts[A], RemovePeers(("b",), False))
+    reply = await_reply(network, A)
+    assert isinstance(reply, Refusal)
+    assert "c has left with 'weave reset'" in reply.why
+    assert "start" not in reply.why.lower()
+    assert reply.why.endswith("'weave rmpeer b c'")
+    network.clear_history()
+    network.simulation.operate(network.world.hosts[A], RemovePeers(("b", "c"), False))
+    assert isinstance(await_reply(network, A), Ok)
