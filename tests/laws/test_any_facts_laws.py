@@ -70,7 +70,7 @@ from core.facts.types import (
 from core.types import address_of
 from crdt.fact import Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost
-from tests.unit.core.golden.record import CONTAINER, LABELS, LOCAL, PROJECT
+from tests.unit.core.golden.record import CLAIM, CONTAINER, LABELS, LOCAL, PROJECT
 from tests.unit.core.playbook import HIGH, LOW, ME
 
 pytestmark = pytest.mark.system
@@ -143,6 +143,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.labels_key("c7"), LABELS),
         (keys.local_container_key("c8"), LOCAL),
         (keys.project_key("shop"), PROJECT),
+        (keys.data_key("shop", "db", ME), CLAIM),
         (keys.policy_key("default", "db"), PolicyRecord(1 << 40, POLICY, "anna", 1)),
         (keys.subnet_peer_key(LOW), SubnetPeerRecord("10.0.0.9:6783")),
         (keys.last_addresses_key(), LastAddresses((f"{LOW} 10.0.0.9:6783",), (f"{HIGH} [fd00::9]:6783",))),

@@ -1,0 +1,76 @@
+"""Reads the claims to data (`core.containers.claims`) from the facts, including those of departed hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import fields
+
+from core.containers.claims import GENERATION_MAX, Claim, in_force, newest
+from core.containers.declared import placed_pairs
+from core.facts.index import FactIndex
+from core.facts.keys import data_key, read_data_key, read_project_key
+from core.facts.types import Body, DataClaimRecord, ProjectRecord, put
+from core.formats.versions import version_numbers
+from core.types import PeerName
+from crdt.fact import Change
+
+FIRST_VERSION = (0, 17, 0)
+"""The first whose agent publishes claims."""
+FIELDS = tuple(field.name for field in fields(DataClaimRecord))
+
+
+def claims_in_force(facts: FactIndex) -> list[Claim]:
+    """Return where the data of each service was last used, by project and service. O(claims)."""
+    return [claim for claims in claims_by_project(facts).values() for claim in in_force(claims)]
+
+
+def claims_by_project(facts: FactIndex) -> dict[str, list[Claim]]:
+    """Return the newest version of every claim, including those that were replaced or have ended."""
+    records = (*facts.all(ProjectRecord), *facts.all(DataClaimRecord))
+    by_project: dict[str, list[Claim]] = {}
+    for claim in newest(claim for writer, key, body in records for claim in claims_in(writer, key, body)):
+        by_project.setdefault(claim.project, []).append(claim)
+    return by_project
+
+
+def claims_in(writer: PeerName, key: str, body: Body | None) -> Iterator[Claim]:
+    """Yield the claims in a fact. The placement of an older version implies one for each of its own services."""
+    if isinstance(body, DataClaimRecord):
+        project, service, peer = read_data_key(key)
+        is_in_range = all(0 <= number <= GENERATION_MAX for number in (body.generation, body.revision))
+        if project and service and peer and is_in_range:
+            yield Claim(project=project, service=service, peer=peer, **{name: getattr(body, name) for name in FIELDS})
+    elif isinstance(body, ProjectRecord) and version_numbers(body.version) < FIRST_VERSION:
+        yield from implied_claims(writer, read_project_key(key), body)
+
+
+def implied_claims(peer: PeerName, project: str, record: ProjectRecord) -> Iterator[Claim]:
+    """Yield a claim of generation 0 for each service with data that a host has placed on itself."""
+    for service in record.with_data:
+        placed_on = hosts_of(service, record)
+        if record.host in placed_on:
+            yield Claim(
+                record.host,
+                project=project,
+                service=service,
+                peer=peer,
+                placed_on=placed_on,
+                named=named_in(record),
+                has_data=bool(record.digest),
+                at_ms=record.applied_ms,
+            )
+
+
+def hosts_of(service: str, record: ProjectRecord) -> tuple[str, ...]:
+    """Return the nicknames of the hosts on which a declaration places a service."""
+    return tuple(host for name, host in placed_pairs(record) if name == service)
+
+
+def named_in(record: ProjectRecord) -> tuple[str, ...]:
+    """Return all nicknames in a declaration's arguments."""
+    return tuple(dict.fromkeys(word.partition("=")[0] for word in record.words))
+
+
+def change_for(claim: Claim) -> Change:
+    """Return the change that writes a claim, or a copy of it."""
+    return put(data_key(*claim.id), DataClaimRecord(*(getattr(claim, name) for name in FIELDS)))
