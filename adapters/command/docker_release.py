@@ -6,6 +6,7 @@ Once it has stopped, Docker waits 45 seconds for it whenever such a container or
 from __future__ import annotations
 
 import os
+import shlex
 from urllib.parse import quote
 
 from adapters.command.docker_queries import TIMEOUT_S, is_stopped, send_request
@@ -21,8 +22,7 @@ COMPOSE_LABEL = "com.docker.compose.network"
 
 def release_networks(plugin: PluginOptions) -> None:
     """Disconnect the running containers, and remove the networks that are easily recreated. Never fails."""
-    drivers = [driver.name for driver in plugin.drivers if os.path.exists(driver.socket)]
-    if not drivers or not plugin.docker or is_stopped(plugin.docker):
+    if not (drivers := _drivers_in_use(plugin)):
         return
     try:
         networks = send_request(plugin.docker, "GET", "/networks", limit_s=TIMEOUT_S)
@@ -37,6 +37,25 @@ def release_networks(plugin: PluginOptions) -> None:
             continue
         except DockerError as error:
             warn(f"Docker may pause when it removes the network {network['Name']} or its containers: {error}")
+
+
+def preview(plugin: PluginOptions) -> str:
+    """Return lines about the networks that `release_networks` would remove; empty without any, or without Docker."""
+    if not (drivers := _drivers_in_use(plugin)):
+        return ""
+    try:
+        networks = send_request(plugin.docker, "GET", "/networks", limit_s=TIMEOUT_S) or ()
+    except DockerError as error:
+        return f"  Docker networks: unknown, because Docker does not respond: {error}\n"
+    ours = (network for network in networks if is_ours(network, drivers))
+    names = sorted(it["Name"] for it in ours if it["Name"] == DOCKER_NETWORK or _is_disposable(it))
+    return f"  Docker networks that are removed: {', '.join(names)}\n" if names else ""
+
+
+def _drivers_in_use(plugin: PluginOptions) -> list[str]:
+    """Return the names of the drivers that the plugin serves; none if Docker is not running."""
+    drivers = [driver.name for driver in plugin.drivers if os.path.exists(driver.socket)]
+    return drivers if drivers and plugin.docker and not is_stopped(plugin.docker) else []
 
 
 def _release(daemon: str, network: Json) -> None:
@@ -62,7 +81,9 @@ def _release(daemon: str, network: Json) -> None:
         return
     if _is_disposable(network):
         send_request(daemon, "DELETE", path, limit_s=TIMEOUT_S)
-        warn(f"the Docker network {name} was removed, because it needs weavenet")
+        is_from_compose = COMPOSE_LABEL in (network.get("Labels") or {})
+        advice = "" if is_from_compose else f"; for a local one, run 'docker network create {shlex.quote(name)}'"
+        warn(f"the Docker network {name} was removed, because it needs weavenet{advice}")
     else:
         warn(f"the Docker network {name} is kept for the next launch; until then, Docker pauses if you remove it")
 

@@ -111,7 +111,8 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
-    from adapters.command.compose.host_directory import warn_of_placed_projects
+    from adapters.command import reset_preview
+    from adapters.command.compose.stranded_projects import leave_scripts
     from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
     from adapters.command.reset_warnings import reset_warnings
@@ -130,13 +131,17 @@ def reset(args: list[str]) -> int:
     if pid is None and has_journal and not is_forced:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
-    warn_of_placed_projects()
+    if parsed.has("--dry-run"):
+        reset_preview.show_dry_run(settings, is_running=pid is not None, is_forced=is_forced)
+        return 0
+    is_previewed = is_terminal() and reset_preview.show_before_change(settings, is_running=pid is not None)
     _remind_of_shells()
-    warnings = "" if pid is None else reset_warnings()
+    warnings = "" if pid is None or is_previewed else reset_warnings()
     if pid is not None and not is_forced:
         request_or_fail("DELETE", "/peer")
     print_stderr(warnings)
     try:
+        leave_scripts()
         if pid is None:
             _warn_of_attached(agent_process.last_options(runtime))
         elif (plugin := settings.of(PluginOptions)) is not None:
@@ -146,7 +151,7 @@ def reset(args: list[str]) -> int:
             agent_process.end(pid)
         systemd.leave(os.environ)
     except (Failure, KeyboardInterrupt):
-        warn("this host is only partly reset; complete that with 'weave reset --force'")
+        warn("this host is only partly reset; complete that with 'weave reset --force', which deletes its state")
         raise
     return exec_program(AGENT, ("reset",))
 

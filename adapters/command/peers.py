@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import sys
 
+from adapters.command import previews
 from adapters.command.arguments import Arguments
 from adapters.command.common import request_or_fail
-from adapters.shared.command_line import print_stderr
+from adapters.shared.command_line import is_terminal, print_stderr
 from adapters.shared.http_message import quoted
 
 
@@ -41,6 +42,12 @@ def rmpeer(args: list[str]) -> str:
     parsed = Arguments("rmpeer", args)
     force, names = parsed.has("--force"), parsed.expect("<nickname>", optional=None)
     parsed.refuse_empty()
+    preview = "/previews/rmpeer?" + "&".join(f"peer={quoted(name)}" for name in names)
+    if parsed.has("--dry-run"):
+        previews.show_dry_run(preview, is_forced=force)
+        return previews.DRY_RUN_DONE
+    if is_terminal():
+        previews.show_before_change(preview)
     also = "".join(f"&also={quoted(name)}" for name in names[1:])
     if sys.stderr is not None and sys.stderr.isatty():
         print("contacting all peers that may own part of the address ranges ...", file=sys.stderr)

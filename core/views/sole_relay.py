@@ -17,13 +17,14 @@ from core.mesh.transports.underlay_and_mtu import ADDRESSES_MAX, UNKNOWN, is_lis
 from core.types import HostPort, PeerName, address_text, cidr_of
 
 
-def sole_relay_note(facts: FactIndex, graph: Graph, me: PeerName) -> str:
+def sole_relay_note(facts: FactIndex, graph: Graph, me: PeerName, *, has_left: bool = True) -> str:
     """Return the note; empty if the other hosts stay connected without this one. `graph` has the control links."""
     parts = _parts_without(facts, graph, me)
     if len(parts) < 2:
         return ""
     sides = abridged([_names(facts, part) for part in parts], SHOWN_MAX, separator=" and ")
-    return f"this host was the only link between {sides}; to join them again, {_remedy(facts, parts, me)}"
+    verb = "was" if has_left else "is"
+    return f"this host {verb} the only link between {sides}; to join them again, {_remedy(facts, parts, me)}"
 
 
 def _parts_without(facts: FactIndex, graph: Graph, me: PeerName) -> list[list[PeerName]]:

@@ -160,7 +160,7 @@ def test_a_project_keeps_its_data_after_weavenet_is_gone(guide: Guide) -> None:
     home1 = guide.shells["home1"]
     output = home1.run("weave reset")
     try:
-        assert output.index("weave compose-up --undo") < output.index("was disconnected")
+        assert output.index("sh /var/lib/weave-compose/shop.sh") < output.index("was disconnected")
         guide.follow(SPREADING, UNINSTALLED)
         eventually(lambda: home1.run(ORDER, is_strict=False) == "teapot")
         assert home1.run(f"ls; {CONTAINERS}") == "compose.yaml\nshop-db-1 running"

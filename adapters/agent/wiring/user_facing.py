@@ -15,6 +15,7 @@ from adapters.agent.dns.relays import Relays
 from adapters.agent.http.address_routes import AddressRoutes
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
+from adapters.agent.http.departure_routes import DepartureRoutes
 from adapters.agent.http.dns_routes import NameRoutes
 from adapters.agent.http.health_routes import HealthRoutes
 from adapters.agent.http.history_routes import HistoryRoutes
@@ -121,6 +122,7 @@ def user_facing_parts(
         HealthRoutes(status),
         HistoryRoutes(settings, status),
         PeerRoutes(requests, replica.allocator.is_catching_up),
+        DepartureRoutes(status),
         AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
         IpRoutes(settings, status, commands),
         AddressRoutes(replica),

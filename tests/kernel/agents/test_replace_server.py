@@ -48,6 +48,8 @@ def test_new_server_joins_when_the_issuer_of_its_invitation_connects_to_it() -> 
         weave(lab, OLD, "stop")
 
         weave(lab, "A", "revoke", OLD)
+        assert f"{OLD} gives up" in weave(lab, "A", "rmpeer", "--dry-run", OLD)
+        assert f"({OLD})" in weave(lab, "A", "status", "ipam"), "a dry run takes nothing over"
         weave(lab, "A", "rmpeer", OLD)
         token = weave(lab, "A", "invite", lab.address("A", NEW)).split()[-1]
         launch(lab, NEW, "--ipalloc-init=observer", "--join", token)

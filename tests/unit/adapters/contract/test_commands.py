@@ -13,7 +13,7 @@ import pytest
 
 from adapters.command.cli import main
 from adapters.command.table import COMMANDS, Trait
-from adapters.shared import etc_default_weave, systemd_unit
+from adapters.shared import agent_process, etc_default_weave, systemd_unit
 from tests.unit.adapters.command.served_network import POLICY
 from tests.unit.adapters.contract.contract_host import ContractHost, served_host
 
@@ -27,7 +27,7 @@ REFUSED = {
     "upgrade": ["now"],
     "connect": ["''", "--replace ''", "--replace 127.0.0.3 127.0.0.4:678x"],
     "forget": ["", "127.0.0.2 --all"],
-    "rmpeer": ["''", "nobody", "me"],
+    "rmpeer": ["''", "nobody", "me", "--dry-run nobody", "--dry-run me"],
     "lock": ["", "now"],
     "unlock": ["now"],
     "invite": ["--cancel ''", "--cancel abc", "--expires never"],
@@ -43,7 +43,7 @@ REFUSED = {
     "service route": ["door 81 shop", "shop 81 nothing"],
     "service rm": ["shop ''", "nothing"],
     "policy apply": ["policy.json missing.json", "policy.json invalid.json"],
-    "policy rm": ["''", "shop/", "shop/deny-all nothing"],
+    "policy rm": ["''", "shop/", "shop/deny-all nothing", "--dry-run nothing"],
     "dns-add": ["192.0.2.8 -h ''", "192.0.2.8 -h 'bad name'", "192.0.2.8 -h nas --port x"],
     "dns-remove": ["./web -h ''", "192.0.2.7 -h=", "'' -h web", "192.0.2.7 ''", "'' ./web"],
     "ipam gc": ["''", "script nobody"],
@@ -114,6 +114,25 @@ def test_a_dry_run_of_a_policy_changes_nothing(host: ContractHost, capsys: pytes
     assert host.state() == before
     assert weave("policy ls") == 0
     assert capsys.readouterr().err.endswith("note: shop/deny-all selects no container on any host\n")
+
+
+@pytest.mark.parametrize(
+    ("command_line", "expected"),
+    [("reset", "the export shop (8080/tcp)"), ("reset --force", "web on "), ("policy rm shop/deny-all", "The removal")],
+)
+def test_a_dry_run_of_a_removal_changes_nothing(
+    host: ContractHost,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    command_line: str,
+    expected: str,
+) -> None:
+    monkeypatch.setattr(agent_process, "running_pid", lambda _runtime: os.getpid())
+    monkeypatch.setattr(agent_process, "end", lambda _pid: pytest.fail("the agent was stopped"))
+    before = host.state()
+    assert weave(f"{command_line} --dry-run") == 0
+    assert expected in capsys.readouterr().out
+    assert host.state() == before
 
 
 def test_every_command_is_listed() -> None:

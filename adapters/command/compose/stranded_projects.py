@@ -1,0 +1,158 @@
+"""Names the placed projects that lose their networks with weavenet, and leaves a script that runs each without it.
+
+`weave reset` calls this, and the removal of the Debian package runs it with `python -m`. A script needs only Docker, so
+it still works after the package is gone. It keeps the host's part of the placement, so that Compose never starts the
+service of another host here, without its data.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection
+from pathlib import Path
+
+from adapters.command.compose import host_directory
+from adapters.shared import declaration_line
+from adapters.shared.atomic_file import atomic_write
+from adapters.shared.command_line import Failure, print_stderr, warn
+from adapters.shared.docker.networks import NAMED_DRIVER
+
+READABLE = 0o644
+SCRIPT = r"""
+set -eu
+fail() { echo "$project: $1" >&2; exit 1; }
+if weave status >/dev/null 2>&1; then
+    fail "weavenet is running again, so nothing was changed; run 'weave compose-up' in the project's directory"
+fi
+cd "$directory"
+grep -qsF "$host_file" .env || fail "$PWD/.env does not list $host_file, so the project is not placed in this directory"
+unset COMPOSE_FILE
+compose() { docker compose --project-name "$project" "$@"; }
+
+# weave.yaml, which selects weavenet's driver, precedes the host's file in COMPOSE_FILE.
+sed -i --follow-symlinks "s|weave\.yaml.$host_file|$host_file|" .env
+config=$(compose config)
+compose stop
+
+# Each line has a network's name, and whether it is external.
+networks=$(printf '%s\n' "$config" | awk '
+    /^[^ ]/ { is_network = ($0 == "networks:") }
+    is_network && /^    name: / { name = $2; gsub(/"/, "", name); external[name] = "false" }
+    is_network && /^    external: true/ { external[name] = "true" }
+    END { for (name in external) print name, external[name] }')
+printf '%s\n' "$networks" | while read -r name is_external; do
+    if [ "$(docker network inspect --format '{{.Driver}}' "$name" 2>/dev/null)" = "$driver" ]; then
+        echo "removing the network $name; Docker may wait a minute for the missing plugin" >&2
+        for container in $(docker network inspect --format '{{range .Containers}}{{.Name}} {{end}}' "$name"); do
+            docker network disconnect --force "$name" "$container"
+        done
+        # Without the plugin, Docker may report an error although it has dropped the network.
+        docker network rm "$name" || ! docker network inspect "$name" >/dev/null 2>&1
+    fi
+    if [ "$is_external" = true ] && ! docker network inspect "$name" >/dev/null 2>&1; then
+        case " $networks_of_projects " in
+            *" $name "*) fail "the network $name belongs to another project; run its script, then this one" ;;
+        esac
+        docker network create "$name"
+    fi
+done
+compose up --detach --force-recreate
+"""
+"""It follows the assignments of `_script`. Unlike `down`, recreating a container keeps its anonymous volumes."""
+
+
+def placed_projects() -> list[str]:
+    """Return the names of the projects that are placed on this host, except those whose script has run."""
+    names = sorted(path.stem for path in host_directory.HOST_DIRECTORY.glob("*.yaml"))
+    return [name for name in names if not _has_script_run(name)]
+
+
+def preview() -> str:
+    """Return the lines that `weave reset` prints before it changes anything; empty without a placed project."""
+    lines = [f"    {project} in {_directory_of(project) or 'an unknown directory'}\n" for project in placed_projects()]
+    if not lines:
+        return ""
+    return "".join(
+        (
+            "  Placed projects, which then cannot start until you run the script that the reset leaves for each:\n",
+            *lines,
+        )
+    )
+
+
+def leave_scripts() -> None:
+    """Write the script of each placed project, and print how to run it. Never fails."""
+    projects = placed_projects()
+    if not projects:
+        return
+    warn(
+        f"these Compose projects are placed on this host, and cannot start without weavenet: {', '.join(projects)}. "
+        "To restart this host's services on Docker's own networks, with their data but without the other hosts, run:"
+    )
+    networks = [name for project in projects for name in _networks_of(project)]
+    for project in projects:
+        path, directory = _script_file(project), _directory_of(project)
+        try:
+            atomic_write(path, _script(project, directory, networks).encode(errors="surrogateescape"), READABLE)
+        except OSError as error:
+            advice = "see 'Remove a placement without weavenet' in the manual"
+            warn(f"cannot write {path}: {error.strerror}; for {project}, {advice}")
+        else:
+            where = "" if directory else f"  # in the directory of {project}"
+            print_stderr(f"  sh {shlex.quote(str(path))}{where}")
+    print_stderr(f"Keep {host_directory.HOST_DIRECTORY}, which selects this host's services.")
+
+
+def _script(project: str, directory: str, networks_of_projects: Collection[str]) -> str:
+    variables = {
+        "project": project,
+        "directory": directory or ".",
+        "host_file": str(host_directory.host_file(project)),
+        "driver": NAMED_DRIVER,
+        "networks_of_projects": " ".join(networks_of_projects),
+    }
+    assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
+    return f"#!/bin/sh\n# Restarts this host's services of a project on Docker's own networks.\n{assignments}{SCRIPT}"
+
+
+def _script_file(project: str) -> Path:
+    return host_directory.host_file(project).with_suffix(".sh")
+
+
+def _has_script_run(project: str) -> bool:
+    """Return whether the project's `.env` lists the host's file without the file that selects our driver."""
+    if not (directory := _directory_of(project)):
+        return False
+    try:
+        text = Path(directory, ".env").read_text(errors="replace")
+    except OSError:
+        return False
+    host_file = re.escape(str(host_directory.host_file(project)))
+    shared = re.escape(host_directory.SHARED.name)
+    return bool(re.search(host_file, text)) and not re.search(f"{shared}.{host_file}", text)
+
+
+def _directory_of(project: str) -> str:
+    """Return a project's directory; empty if its file is damaged, or was written by 0.11.0."""
+    # This import is slow, and most hosts have no project.
+    from adapters.command.compose.files import read_applied
+
+    try:
+        applied = read_applied(project)
+    except (Failure, OSError):
+        return ""
+    return "" if applied is None else applied.directory
+
+
+def _networks_of(project: str) -> tuple[str, ...]:
+    """Return the networks that Compose creates for a project; none if its file does not say."""
+    try:
+        with host_directory.host_file(project).open("rb") as file:
+            return declaration_line.decode(project, file.readline(declaration_line.LINE_SIZE_MAX + 1)).networks
+    except OSError:
+        return ()
+
+
+if __name__ == "__main__":
+    leave_scripts()

@@ -1,0 +1,67 @@
+"""Tests the script that a reset leaves for a placed project, with programs that record their calls.
+
+`tests/docker/versions/test_uninstall.py` runs it with Docker.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from adapters.command.compose import files, host_directory, stranded_projects
+from adapters.command.compose.config import to_yaml
+from adapters.command.compose.stored import APPLIED_KEY, Applied, applied_fields
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for module in (files, host_directory):
+        monkeypatch.setattr(module, "HOST_DIRECTORY", tmp_path)
+    directory = tmp_path / "anna's shop"
+    directory.mkdir()
+    applied = Applied("home", {"db": ["home"]}, {}, {}, str(directory))
+    (tmp_path / "shop.yaml").write_text(to_yaml({APPLIED_KEY: applied_fields(applied)}))
+    (directory / ".env").write_text(f"WORD=secret\nCOMPOSE_FILE=compose.yaml:weave.yaml:{tmp_path}/shop.yaml\n")
+    return directory
+
+
+def run_script(directory: Path, *, is_agent_running: bool) -> int:
+    for name, body in (("weave", f"exit {int(not is_agent_running)}"), ("docker", f'echo "$*" >>{directory}/calls')):
+        (directory / name).write_text(f"#!/bin/sh\n{body}\n")
+        (directory / name).chmod(0o755)
+    return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
+
+
+def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
+    project: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    stranded_projects.leave_scripts()
+    message = capsys.readouterr().err
+    assert "cannot start without weavenet: shop." in message
+    assert f"\n  sh {tmp_path}/shop.sh\n" in message
+    assert run_script(tmp_path, is_agent_running=False) == 0
+    assert (project / ".env").read_text() == f"WORD=secret\nCOMPOSE_FILE=compose.yaml:{tmp_path}/shop.yaml\n"
+    assert (tmp_path / "calls").read_text().endswith("compose --project-name shop up --detach --force-recreate\n")
+    stranded_projects.leave_scripts()
+    assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("is_agent_running", [True, False], ids=["launched again", "no longer placed"])
+def test_an_outdated_script_changes_nothing(project: Path, tmp_path: Path, is_agent_running: bool) -> None:
+    stranded_projects.leave_scripts()
+    if not is_agent_running:
+        (project / ".env").write_text("WORD=secret\n")
+    before = (project / ".env").read_text()
+    assert run_script(tmp_path, is_agent_running=is_agent_running) == 1
+    assert (project / ".env").read_text() == before
+    assert not (tmp_path / "calls").exists()
+
+
+def test_a_script_that_cannot_be_written_does_not_stop_the_reset(
+    project: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "shop.sh").mkdir()
+    stranded_projects.leave_scripts()
+    assert "see 'Remove a placement without weavenet'" in capsys.readouterr().err
