@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -163,3 +164,29 @@ def test_containers_survive_a_purge_and_a_power_failure_on_the_newest_debian(new
     eventually(lambda: have_run(2, *CONTAINERS))
     assert newest.running() == sorted(CONTAINERS)
     assert newest.dns_servers("published") == default_servers
+
+
+@pytest.mark.nightly("Docker waits for the missing plugin")
+@pytest.mark.parametrize("reboots", [True, False], ids=["after a reboot", "at once"])
+def test_a_purge_names_a_command_that_restarts_a_placed_project(newest: DockerHost, reboots: bool) -> None:
+    service = {"image": IMAGE, "command": ["sleep", "1000"], "stop_signal": "SIGKILL", "restart": "unless-stopped"}
+    project = json.dumps({"services": {"db": service | {"volumes": ["/data"]}}})
+    newest("weave", "launch")
+    place = f"mkdir /var/lib/shop; cd /var/lib/shop; cat >compose.yaml; weave compose-up {newest.name}"
+    newest("sh", "-ec", place, data=project.encode())
+    newest("docker", "exec", "shop-db-1", "sh", "-c", "echo teapot >/data/order")
+    output = newest("sh", "-c", "dpkg --purge weavenet 2>&1")
+    assert "cannot start without weavenet: shop" in output
+    (command,) = (line for line in output.splitlines() if line.startswith("  sh "))
+    if reboots:
+        newest.cut_power()
+        newest.start_docker()
+    log = "/var/lib/shop/log"
+    newest("sh", "-c", f"({command}; echo status $?) >{log} 2>&1 </dev/null &")
+    eventually(lambda: "status " in newest("cat", log), "the end of the command", timeout_s=600)
+    assert newest("cat", log).endswith("status 0"), newest("cat", log)
+    newest.stop_docker()
+    newest.cut_power()
+    newest.start_docker()
+    eventually(lambda: newest.running() == ["shop-db-1"])
+    assert newest("docker", "exec", "shop-db-1", "cat", "/data/order") == "teapot"
