@@ -26,36 +26,50 @@ if weave status >/dev/null 2>&1; then
     fail "weavenet is running again, so nothing was changed; run 'weave compose-up' in the project's directory"
 fi
 cd "$directory"
-grep -qsF "$host_file" .env || fail "$PWD/.env does not list $host_file, so the project is not placed in this directory"
+settings=$(cat .env) || fail "the project is not placed in $PWD"
+case $settings in
+    *weave.yaml?"$host_file"*)
+        # Drop the file that selects weavenet's driver from COMPOSE_FILE. The copy keeps the owner and mode of .env.
+        file=$(realpath .env)
+        cp -p "$file" "$file.weave-tmp"
+        before=${settings%weave.yaml?"$host_file"*} after=${settings##*weave.yaml?"$host_file"}
+        printf '%s\n' "$before$host_file$after" >"$file.weave-tmp"
+        mv "$file.weave-tmp" "$file" ;;
+    *"$host_file"*) ;;
+    *) fail "$PWD/.env does not list $host_file, so the project is not placed in this directory" ;;
+esac
 unset COMPOSE_FILE
 compose() { docker compose --project-name "$project" "$@"; }
-
-# weave.yaml, which selects weavenet's driver, precedes the host's file in COMPOSE_FILE.
-sed -i --follow-symlinks "s|weave\.yaml.$host_file|$host_file|" .env
 config=$(compose config)
 compose stop
 
-# Each line has a network's name, and whether it is external.
-networks=$(printf '%s\n' "$config" | awk '
-    /^[^ ]/ { is_network = ($0 == "networks:") }
-    is_network && /^    name: / { name = $2; gsub(/"/, "", name); external[name] = "false" }
-    is_network && /^    external: true/ { external[name] = "true" }
-    END { for (name in external) print name, external[name] }')
-printf '%s\n' "$networks" | while read -r name is_external; do
-    if [ "$(docker network inspect --format '{{.Driver}}' "$name" 2>/dev/null)" = "$driver" ]; then
-        echo "removing the network $name; Docker may wait a minute for the missing plugin" >&2
-        for container in $(docker network inspect --format '{{range .Containers}}{{.Name}} {{end}}' "$name"); do
-            docker network disconnect --force "$name" "$container"
-        done
-        # Without the plugin, Docker may report an error although it has dropped the network.
-        docker network rm "$name" || ! docker network inspect "$name" >/dev/null 2>&1
-    fi
-    if [ "$is_external" = true ] && ! docker network inspect "$name" >/dev/null 2>&1; then
-        case " $networks_of_projects " in
-            *" $name "*) fail "the network $name belongs to another project; run its script, then this one" ;;
-        esac
-        docker network create "$name"
-    fi
+remove_if_ours() {
+    [ "$(docker network inspect --format '{{.Driver}}' "$1" 2>/dev/null)" = "$driver" ] || return 0
+    echo "removing the network $1; Docker may wait a minute for the missing plugin" >&2
+    for container in $(docker network inspect --format '{{range .Containers}}{{.Name}} {{end}}' "$1"); do
+        docker network disconnect --force "$1" "$container"
+    done
+    # Without the plugin, Docker may report an error although it has dropped the network.
+    docker network rm "$1" || ! docker network inspect "$1" >/dev/null 2>&1
+}
+
+create_if_missing() {
+    if docker network inspect "$1" >/dev/null 2>&1; then return 0; fi
+    case " $networks_of_projects " in
+        *" $1 "*) fail "the network $1 belongs to another project; run its script, then this one" ;;
+    esac
+    docker network create "$1"
+}
+
+# Compose prints its configuration in a fixed layout, in which the name of a network is its first key.
+printf '%s\n' "$config" | while IFS= read -r line; do
+    case $line in [!\ ]*) section=$line ;; esac
+    case $section$line in
+        "networks:    name: "*)
+            name=$(printf %s "${line#*: }" | tr -d '"')
+            remove_if_ours "$name" ;;
+        "networks:    external: true") create_if_missing "$name" ;;
+    esac
 done
 compose up --detach --force-recreate
 """

@@ -14,6 +14,15 @@ from adapters.command.compose import files, host_directory, stranded_projects
 from adapters.command.compose.config import to_yaml
 from adapters.command.compose.stored import APPLIED_KEY, Applied, applied_fields
 
+DOCKER = """echo "$*" >>"$(dirname "$0")/calls"
+case $* in
+    *config) printf 'name: shop\\nnetworks:\\n  default:\\n    name: shop_default\\n'
+        printf '  proxy:\\n    name: "80"\\n    external: true\\n'
+        printf 'volumes:\\n  data:\\n    name: data\\n    external: true\\n' ;;
+    *Driver*shop_default) echo weavenet ;;
+    "network inspect 80") exit 1 ;;
+esac"""
+
 
 @pytest.fixture
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
@@ -28,7 +37,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def run_script(directory: Path, *, is_agent_running: bool) -> int:
-    for name, body in (("weave", f"exit {int(not is_agent_running)}"), ("docker", f'echo "$*" >>{directory}/calls')):
+    for name, body in (("weave", f"exit {int(not is_agent_running)}"), ("docker", DOCKER)):
         (directory / name).write_text(f"#!/bin/sh\n{body}\n")
         (directory / name).chmod(0o755)
     return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
@@ -43,7 +52,13 @@ def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
     assert f"\n  sh {tmp_path}/shop.sh\n" in message
     assert run_script(tmp_path, is_agent_running=False) == 0
     assert (project / ".env").read_text() == f"WORD=secret\nCOMPOSE_FILE=compose.yaml:{tmp_path}/shop.yaml\n"
-    assert (tmp_path / "calls").read_text().endswith("compose --project-name shop up --detach --force-recreate\n")
+    assert [call for call in (tmp_path / "calls").read_text().splitlines() if "inspect" not in call] == [
+        "compose --project-name shop config",
+        "compose --project-name shop stop",
+        "network rm shop_default",
+        "network create 80",
+        "compose --project-name shop up --detach --force-recreate",
+    ]
     stranded_projects.leave_scripts()
     assert capsys.readouterr().err == ""
 
