@@ -7,9 +7,11 @@ from dataclasses import replace
 import pytest
 
 from core.effects import Answer, Ok, Refusal
-from core.events import Leave, RemovePeers
+from core.events import Leave, Received, RemovePeers
+from core.facts.keys import home_key
 from core.health.problems import Problem
 from core.ipam.removal.receipts import Receipts
+from core.protocol.messages import Need
 from sim.actions import Attach, Cut, CutPower, Delay, Heal, HostIndex, Retire, Start
 from sim.scenario import HostSpec
 from tests.sim.operators import problems_of
@@ -57,6 +59,13 @@ def is_anyone_missed(network: SimulatedNetwork) -> bool:
     return any(problem.kind == Problem.PEER_UNREACHABLE for problem in problems_of(network, A))
 
 
+def is_member_on_disk(network: SimulatedNetwork, host: HostIndex) -> bool:
+    """Return whether the server's disk, without its cache, lists a host as a member."""
+    synced = network.world.hosts[A].disk.synced
+    (origin,) = synced.incarnations(network.world.hosts[host].config.peer)
+    return any(fact.key == home_key() for fact in synced.stream(origin).live())
+
+
 def slow_down(network: SimulatedNetwork) -> None:
     network.perform(Delay(A, B, 900_000, 0, 0), Delay(B, A, 900_000, 0, 0))
 
@@ -69,6 +78,7 @@ def test_a_power_failure_of_the_other_host_does_not_undo_a_reset(kind: str, is_s
         slow_down(network)
     reset(network, B)
     assert await_reply(network, B) == Ok("")
+    assert not is_member_on_disk(network, B)
     network.perform(CutPower(A), Start(A))
     network.wait(90_000)
     assert not is_anyone_missed(network)
@@ -138,6 +148,31 @@ def test_two_leaving_hosts_do_not_confirm_for_each_other() -> None:
     for host in (B, C):
         network.simulation.operate(network.world.hosts[host], Leave())
     assert [type(await_reply(network, host)) for host in (B, C)] == [Refusal, Refusal]
+
+
+def test_a_host_whose_own_reset_has_begun_issues_no_receipt() -> None:
+    hosts = (SERVER, HostSpec("b", (A,)), HostSpec("c", (A, B)))
+    network = SimulatedNetwork(tuple(replace(host, among=(A, C)) for host in hosts), kernels=False)
+    network.wait(40_000)
+    network.perform(Cut(B, A), Cut(C, A))
+    for host in (C, B):
+        network.simulation.operate(network.world.hosts[host], Leave())
+    network.wait(5_000)
+    assert replies(network, B) == []
+
+
+def test_repeated_requests_cost_a_neighbour_one_write() -> None:
+    network = network_of("has no ring")
+    network.simulation.operate(network.world.hosts[B], Leave())
+    await_reply(network, B)
+    request = [event for event in network.events(A, Received) if isinstance(event.message, Need)][-1]
+    network.wait(1_000)
+    server = network.world.hosts[A]
+    before = server.replica.store.seq(server.replica.facts.me)
+    for number in range(5):
+        network.world.later(server, 1 + number * 50_000, request)
+    network.wait(1_000)
+    assert server.replica.store.seq(server.replica.facts.me) == before + 1
 
 
 def test_rmpeer_does_not_ask_for_the_start_of_a_host_that_has_left() -> None:

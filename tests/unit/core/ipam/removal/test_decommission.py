@@ -149,6 +149,17 @@ def test_a_range_that_arrives_during_the_last_step_is_handed_over_too() -> None:
     assert "h3" not in dict(shares(h1))
 
 
+def test_a_successor_that_has_passed_the_first_address_on_in_its_own_reset_gets_no_more() -> None:
+    cluster, h1, h2, last = three_hosts()
+    first = leave(h1)
+    while h1.context.facts.of(h1.name, HomeRecord):
+        cluster.exchange()
+    second = leave(last)
+    cluster.settle(1000)
+    assert (h1.reply(first), last.reply(second)) == ("", "")
+    assert shares(h2) == [("h2", 64)]
+
+
 def test_second_concurrent_reset_is_rejected() -> None:
     _, _, _, last = three_hosts()
     leave(last)
