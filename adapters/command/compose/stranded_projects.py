@@ -115,7 +115,9 @@ def leave_scripts() -> None:
         else:
             where = "" if directory else f"  # in the directory of {project}"
             print_stderr(f"  sh {shlex.quote(str(path))}{where}")
-    print_stderr(f"Keep {host_directory.HOST_DIRECTORY}, which selects this host's services.")
+    print_stderr(
+        f"Keep {host_directory.HOST_DIRECTORY}, whose placements keep other hosts' services from starting here."
+    )
 
 
 def _script(project: str, directory: str, networks_of_projects: Collection[str]) -> str:
