@@ -24,16 +24,6 @@ def host_file(project: str) -> Path:
     return HOST_DIRECTORY / f"{project}.yaml"
 
 
-def warn_of_placed_projects() -> None:
-    """List the projects that `weave reset` cuts off from their networks."""
-    if projects := sorted(path.stem for path in HOST_DIRECTORY.glob("*.yaml")):
-        warn(
-            f"these Compose projects are placed on this host, and a reset removes their networks: {', '.join(projects)}"
-            "; in the directory of each, run 'weave compose-up --undo' to use Docker's own networks, or "
-            "'weave compose-up' after the next launch"
-        )
-
-
 def prepare(docker: str) -> None:
     """As root, make the directory writable for the group of Docker's socket. A host without Docker gets none."""
     socket = Path(docker.removeprefix("unix://"))

@@ -247,14 +247,6 @@ def test_the_files_to_commit_are_named_until_git_tracks_them() -> None:
     assert list(convert().notes()) == []
 
 
-def test_the_warning_before_a_reset_lists_the_placed_projects(capsys: pytest.CaptureFixture[str]) -> None:
-    host_directory.warn_of_placed_projects()
-    assert capsys.readouterr().err == ""
-    convert()
-    host_directory.warn_of_placed_projects()
-    assert ": shop; in the directory of each, run 'weave compose-up --undo'" in capsys.readouterr().err
-
-
 def test_an_empty_project_name_in_weave_yaml_is_no_name() -> None:
     Path("weave.yaml").write_text("x-weave:\n  project:\n")
     assert files.ProjectFiles(PlainVariables()).stored.project == ""
