@@ -26,7 +26,7 @@ def claims_in_force(facts: FactIndex) -> list[Claim]:
 
 def claims_by_project(facts: FactIndex) -> dict[str, list[Claim]]:
     """Return the newest version of every claim, including those that were replaced or have ended."""
-    records = (*facts.all(ProjectRecord), *facts.all(DataClaimRecord))
+    records: list[tuple[PeerName, str, Body]] = [*facts.all(ProjectRecord), *facts.all(DataClaimRecord)]
     by_project: dict[str, list[Claim]] = {}
     for claim in newest(claim for writer, key, body in records for claim in claims_in(writer, key, body)):
         by_project.setdefault(claim.project, []).append(claim)
