@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
     Refused,
     RetryLater,
@@ -39,7 +40,7 @@ def test_bridge_skips_duplicate_address_detection_of_its_link_local_address() ->
     try:
         # Detection would outlast the test.
         assert host.sh("sysctl", "-qw", "net.ipv6.conf.default.dad_transmits=1000").returncode == 0
-        host.create(*devices(host.number))
+        host.create(*devices(host.number), BridgeAddress("weave", "fd00:7::1/64"))
         show = ("ip", "-6", "addr", "show", "weave", "scope", "link", "-tentative")
         eventually(lambda: "fe80::" in host.sh(*show).stdout, "a usable link-local address")
     finally:
