@@ -11,6 +11,7 @@ from adapters.agent.http.status_text import dns_text, peers_text, status_text
 from core.facts.keys import ephemeral_key, home_key, link_key
 from core.facts.removed_peers import retire
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
+from core.views.containers import CONNECTED, host_states
 from core.views.departed_hosts import departed_hosts, without_departed
 from core.views.topology_map.event_log import describe_changes
 from core.views.topology_map.networks import all_subnets
@@ -67,6 +68,31 @@ def test_host_that_has_left_is_gone_while_its_neighbour_still_holds_their_link()
     hosts.publish(CAT, gone(home_key(), HomeRecord))
     assert CAT not in hosts.snapshot()["peers"]
     assert CAT not in texts(hosts)
+
+
+def test_relayed_host_that_is_leaving_is_shown_while_it_has_containers() -> None:
+    hosts = Hosts()
+    hosts.attach(CAT, "db", "10.32.0.200")
+    hosts.publish(CAT, gone(home_key(), HomeRecord))
+    assert hosts.snapshot()["peers"][CAT]["is_reachable"]
+
+
+def test_relayed_host_that_is_leaving_is_connected_while_it_owns_addresses() -> None:
+    hosts = Hosts()
+    hosts.unlink(ANN, BOB)
+    hosts.link(ANN, CAT, "sleeve")
+    hosts.publish(BOB, gone(home_key(), HomeRecord))
+    past = hosts.past()
+    assert host_states(past.describe(), past.context.facts)[BOB] == CONNECTED
+
+
+def test_dns_record_of_a_departed_host_is_listed_while_it_is_served() -> None:
+    hosts = with_dead_cat()
+    hosts.publish(ANN, retire(hosts.past().context, CAT, ()))
+    past = hosts.past()
+    served = tuple(replace(entry, is_last_known=True) for entry in past.describe().names)
+    assert [entry.peer for entry in served] == [CAT]
+    assert without_departed(replace(past.describe(), names=served), past.context.facts).names == served
 
 
 def test_joining_host_whose_link_carries_no_traffic_yet_is_shown() -> None:
