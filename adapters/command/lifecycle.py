@@ -130,7 +130,10 @@ def reset(args: list[str]) -> int:
     has_journal = (settings.data / JOURNAL_FILE).exists()
     if pid is None and has_journal and not is_forced:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
-        raise Failure(text + "Re-launch weave before reset or use --force to override.")
+        raise Failure(
+            f"{text}Re-launch weave before reset or use --force to override. That disconnects this host's containers "
+            "and deletes its state, without telling the other hosts."
+        )
     if parsed.has("--dry-run"):
         reset_preview.show_dry_run(settings, is_running=pid is not None, is_forced=is_forced)
         return 0

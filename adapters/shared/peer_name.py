@@ -84,7 +84,8 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
         elif stored_name == name and stored_digest not in ("", digest):
             return (
                 f"this host keeps its name {name}, although its hardware UUID or /etc/machine-id has changed. "
-                "If its disk is a copy of another host's, run 'weave reset --force' here and launch again; if not, "
+                "If its disk is a copy of another host's, run 'weave reset --force' here, which disconnects this "
+                "host's containers and deletes its state, and launch again; if not, "
                 f"confirm the name once with 'weave set --name {name}'",
             )
         elif stored_digest != digest:

@@ -31,7 +31,8 @@ NO_PASSWORD = alarm(
 THIS_HOST_REVOKED = alarm(
     Problem.HOST_REVOKED,
     "this host was revoked, so the members of the network reject it",
-    "to join again, run 'weave invite' on a member, and here 'weave reset --force' and the printed command",
+    "to join again, run 'weave invite' on a member, and here 'weave reset --force' and the printed command; that "
+    "reset disconnects this host's containers and deletes its state",
 )
 
 
