@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection
+from collections.abc import Mapping
 from pathlib import Path
 
 from adapters.command.compose import host_directory
@@ -41,7 +41,12 @@ esac
 unset COMPOSE_FILE
 compose() { docker compose --project-name "$project" "$@"; }
 config=$(compose config)
+enabled=$(compose config --services)
+running=$(docker ps --filter "label=com.docker.compose.project=$project" \
+    --filter label=com.docker.compose.oneoff=False --format '{{.Label "com.docker.compose.service"}}')
 compose stop
+
+exists() { docker network inspect "$1" >/dev/null 2>&1; }
 
 remove_if_ours() {
     [ "$(docker network inspect --format '{{.Driver}}' "$1" 2>/dev/null)" = "$driver" ] || return 0
@@ -50,15 +55,25 @@ remove_if_ours() {
         docker network disconnect --force "$1" "$container"
     done
     # Without the plugin, Docker may report an error although it has dropped the network.
-    docker network rm "$1" || ! docker network inspect "$1" >/dev/null 2>&1
+    docker network rm "$1" || ! exists "$1"
+}
+
+# Only the project that defines a network knows its options.
+restart_owner() {
+    waiting="${WEAVE_WAITING_PROJECTS:-} $project"
+    case "$waiting " in
+        *" $2 "*) fail "$2 and this project need each other's networks; create $1, then run this script again" ;;
+    esac
+    WEAVE_WAITING_PROJECTS="$waiting $2" sh "${host_file%/*}/$2.sh" </dev/null ||
+        fail "it stays stopped, because it needs the network $1 of $2; fix that project, then run this script again"
 }
 
 create_if_missing() {
-    if docker network inspect "$1" >/dev/null 2>&1; then return 0; fi
-    case " $networks_of_projects " in
-        *" $1 "*) fail "the network $1 belongs to another project; run its script, then this one" ;;
-    esac
-    docker network create "$1"
+    if exists "$1"; then return 0; fi
+    for entry in $network_owners; do
+        if [ "${entry%%=*}" = "$1" ]; then restart_owner "$1" "${entry#*=}"; fi
+    done
+    exists "$1" || docker network create "$1"
 }
 
 # Compose prints its configuration in a fixed layout, in which the name of a network is its first key.
@@ -72,6 +87,14 @@ printf '%s\n' "$config" | while IFS= read -r line; do
     esac
 done
 compose up --detach --force-recreate
+
+# `stop` also covers the services of inactive profiles, but `up` does not.
+restarted=" $(printf '%s ' $enabled)"
+for service in $running; do
+    case $restarted in *" $service "*) continue ;; esac
+    restarted="$restarted$service "
+    compose up --detach --force-recreate --no-deps "$service" || echo "$project: $service stays stopped" >&2
+done
 """
 """It follows the assignments of `_script`. Unlike `down`, recreating a container keeps its anonymous volumes."""
 
@@ -104,11 +127,11 @@ def leave_scripts() -> None:
         f"these Compose projects are placed on this host, and cannot start without weavenet: {', '.join(projects)}. "
         "To restart this host's services on Docker's own networks, with their data but without the other hosts, run:"
     )
-    networks = [name for project in projects for name in _networks_of(project)]
+    owners = {network: project for project in projects for network in _networks_of(project)}
     for project in projects:
         path, directory = _script_file(project), _directory_of(project)
         try:
-            atomic_write(path, _script(project, directory, networks).encode(errors="surrogateescape"), READABLE)
+            atomic_write(path, _script(project, directory, owners).encode(errors="surrogateescape"), READABLE)
         except OSError as error:
             advice = "see 'Remove a placement without weavenet' in the manual"
             warn(f"cannot write {path}: {error.strerror}; for {project}, {advice}")
@@ -120,13 +143,13 @@ def leave_scripts() -> None:
     )
 
 
-def _script(project: str, directory: str, networks_of_projects: Collection[str]) -> str:
+def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> str:
     variables = {
         "project": project,
         "directory": directory or ".",
         "host_file": str(host_directory.host_file(project)),
         "driver": NAMED_DRIVER,
-        "networks_of_projects": " ".join(networks_of_projects),
+        "network_owners": " ".join(f"{network}={owner}" for network, owner in network_owners.items()),
     }
     assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
     return f"#!/bin/sh\n# Restarts this host's services of a project on Docker's own networks.\n{assignments}{SCRIPT}"

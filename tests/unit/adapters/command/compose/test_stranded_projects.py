@@ -19,6 +19,8 @@ case $* in
     *config) printf 'name: shop\\nnetworks:\\n  default:\\n    name: shop_default\\n'
         printf '  proxy:\\n    name: "80"\\n    external: true\\n'
         printf 'volumes:\\n  data:\\n    name: data\\n    external: true\\n' ;;
+    *"config --services") printf 'db\\nweb\\n' ;;
+    ps*) cat "$(dirname "$0")/running" 2>/dev/null || : ;;
     *Driver*shop_default) echo weavenet ;;
     "network inspect 80") exit 1 ;;
 esac"""
@@ -43,6 +45,11 @@ def run_script(directory: Path, *, is_agent_running: bool) -> int:
     return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
 
 
+def changes(directory: Path) -> list[str]:
+    calls = (directory / "calls").read_text().splitlines()
+    return [call for call in calls if not {"inspect", "config", "ps"} & set(call.split())]
+
+
 def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
     project: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -52,8 +59,7 @@ def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
     assert f"\n  sh {tmp_path}/shop.sh\n" in message
     assert run_script(tmp_path, is_agent_running=False) == 0
     assert (project / ".env").read_text() == f"WORD=secret\nCOMPOSE_FILE=compose.yaml:{tmp_path}/shop.yaml\n"
-    assert [call for call in (tmp_path / "calls").read_text().splitlines() if "inspect" not in call] == [
-        "compose --project-name shop config",
+    assert changes(tmp_path) == [
         "compose --project-name shop stop",
         "network rm shop_default",
         "network create 80",
@@ -61,6 +67,29 @@ def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
     ]
     stranded_projects.leave_scripts()
     assert capsys.readouterr().err == ""
+
+
+def test_the_script_restarts_a_running_service_of_a_profile(project: Path, tmp_path: Path) -> None:
+    (tmp_path / "running").write_text("db\nadmin\nadmin\n")
+    stranded_projects.leave_scripts()
+    assert run_script(tmp_path, is_agent_running=False) == 0
+    assert changes(tmp_path)[-2:] == [
+        "compose --project-name shop up --detach --force-recreate",
+        "compose --project-name shop up --detach --force-recreate --no-deps admin",
+    ]
+
+
+@pytest.mark.parametrize("is_cycle", [False, True])
+def test_the_script_first_runs_that_of_the_project_whose_network_it_needs(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_cycle: bool
+) -> None:
+    (tmp_path / "web.yaml").touch()
+    monkeypatch.setattr(stranded_projects, "_networks_of", lambda name: ("80",) if name == "web" else ())
+    stranded_projects.leave_scripts()
+    (tmp_path / "web.sh").write_text(f"sh {tmp_path}/shop.sh" if is_cycle else "docker start web")
+    assert run_script(tmp_path, is_agent_running=False) == int(is_cycle)
+    last = ["start web", "network create 80", "compose --project-name shop up --detach --force-recreate"]
+    assert (changes(tmp_path)[-3:] == last) != is_cycle
 
 
 @pytest.mark.parametrize("is_agent_running", [True, False], ids=["launched again", "no longer placed"])
