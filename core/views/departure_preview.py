@@ -80,7 +80,7 @@ class _Departure:
 
     def _addresses(self) -> Iterator[str]:
         for peer, count in _addresses_by_owner(self._snapshot).items():
-            if peer in self._peers:
+            if peer in self._peers and count:
                 yield f"{self._labels.of(peer)} gives up {amount(count)} IPs"
 
     def _containers(self) -> Iterator[str]:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import pytest
+
 from core.containers.claim_facts import change_for
 from core.containers.claims import Claim
 from core.effects import Refusal
 from core.events import ServiceSet
-from core.types import Instant
+from core.services.status import EndpointStatus
+from core.types import Address, Instant, PeerName
 from core.views.departure_preview import LINES_MAX, DeparturePreview, removal_preview, reset_preview
 from tests.unit.core.containers.compose_hosts import ConnectedHost
-from tests.unit.core.playbook import HIGH
+from tests.unit.core.playbook import HIGH, LOW
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
 
@@ -83,3 +88,32 @@ def test_a_long_section_is_cut_and_counts_the_rest() -> None:
     for number in range(LINES_MAX + 2):
         shop.run(shop.home, f"shop-worker-{number}")
     assert "and 2 more" in items(reset_of(shop.home))
+
+
+def test_a_service_that_also_runs_elsewhere_loses_only_replicas() -> None:
+    shop = PlacedShop()
+    shop.declare(words="home=web vps=web")
+    for host in (shop.home, shop.vps):
+        shop.start(host, "web")
+    shop.wait()
+    assert "shop loses replicas of web" in items(reset_of(shop.home))
+
+
+@pytest.mark.parametrize(
+    ("peers", "loss"), [((HIGH, HIGH), "all its endpoints"), ((HIGH, LOW), "1 of its 2 endpoints")]
+)
+def test_an_export_loses_the_endpoints_on_the_host_that_leaves(peers: tuple[PeerName, ...], loss: str) -> None:
+    snapshot = busy_shop().home.replica.snapshot(Instant(0, 0))
+    endpoints = tuple(EndpointStatus(Address(number), 5432, peer, "") for number, peer in enumerate(peers))
+    services = tuple(replace(service, endpoints=endpoints) for service in snapshot.reported.services)
+    preview = reset_preview(replace(snapshot, reported=replace(snapshot.reported, services=services)))
+    assert f"the export orders (5432/tcp) loses {loss}" in items(preview)
+
+
+def test_a_host_that_owns_only_slots_is_not_said_to_give_up_zero_addresses() -> None:
+    shop = PlacedShop()
+    shop.declare()
+    for host in (shop.home, shop.vps):
+        shop.start(host, "web")
+    shop.wait()
+    assert "home gives up 0 IPs" not in items(reset_of(shop.home))
