@@ -12,6 +12,8 @@ from core.facts.keys import home_key
 from core.health.problems import Problem
 from core.ipam.removal.receipts import Receipts
 from core.protocol.messages import Need
+from core.types import Instant
+from core.views.departure_preview import DeparturePreview, removal_preview
 from sim.actions import Attach, Cut, CutPower, Delay, Heal, HostIndex, Retire, Start
 from sim.scenario import HostSpec
 from tests.sim.operators import problems_of
@@ -193,3 +195,39 @@ def test_rmpeer_does_not_ask_for_the_start_of_a_host_that_has_left() -> None:
     network.clear_history()
     network.simulation.operate(network.world.hosts[A], RemovePeers(("b", "c"), False))
     assert isinstance(await_reply(network, A), Ok)
+
+
+@pytest.mark.parametrize("ephemeral", [A, B], ids=["the absent host", "the leaving host"])
+def test_an_isolated_host_may_leave_if_either_side_is_ephemeral(ephemeral: HostIndex) -> None:
+    hosts = [SERVER, HOME]
+    hosts[ephemeral] = replace(hosts[ephemeral], ephemeral_ms=3_600_000)
+    network = SimulatedNetwork(tuple(hosts), ring="consensus", kernels=False)
+    network.wait(40_000)
+    network.perform(CutPower(A))
+    network.wait(90_000)
+    network.clear_history()
+    network.simulation.operate(network.world.hosts[B], Leave())
+    assert await_reply(network, B) == Ok("")
+
+
+def test_the_last_host_does_not_wait_for_a_removed_one() -> None:
+    network = network_of("owns addresses")
+    network.perform(Retire(B, with_reset=False))
+    network.wait(120_000)
+    for command in (RemovePeers(("home",), False), Leave()):
+        network.clear_history()
+        network.simulation.operate(network.world.hosts[A], command)
+        assert isinstance(await_reply(network, A), Ok)
+
+
+def test_the_preview_of_a_removal_names_the_voters_that_are_absent() -> None:
+    network = SimulatedNetwork((SERVER, HostSpec("b", (A,)), HostSpec("c", (A,))), kernels=False)
+    network.wait(20_000)
+    network.perform(CutPower(B), CutPower(C))
+    network.wait(120_000)
+    snapshot = network.world.hosts[A].replica.snapshot(Instant(0, 0))
+    alone, together = removal_preview(snapshot, ("b",)), removal_preview(snapshot, ("b", "c"))
+    assert isinstance(alone, DeparturePreview)
+    assert isinstance(together, DeparturePreview)
+    assert alone.obstacle == "these unreachable hosts must respond, unless you remove them too: c"
+    assert together.obstacle == ""

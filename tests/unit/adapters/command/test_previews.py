@@ -72,3 +72,9 @@ def test_a_real_removal_needs_no_preview(fake_host: FakeHost, monkeypatch: pytes
     monkeypatch.setattr(peers, "is_terminal", lambda: True)
     assert main(["rmpeer", "home"]) == 0
     assert fake_host.agent.changes == ["DELETE /peer/home?force=false"]
+
+
+def test_a_forced_dry_run_omits_the_obstacle_that_force_overrides(fake_host: FakeHost, capsys: Capture) -> None:
+    fake_host.agent.responses = {"GET /previews/rmpeer": PREVIEW}
+    assert main(["rmpeer", "--force", "--dry-run", "home"]) == 0
+    assert capsys.readouterr().out == "The removal of home affects:\nThis was a dry run; nothing has changed.\n"
