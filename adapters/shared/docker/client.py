@@ -159,6 +159,13 @@ class Docker:
         query = f"?platform={quote(json.dumps(platform))}" if platform else ""
         return await self._object(f"/images/{quote(name, safe='/:@')}/json{query}")
 
+    async def volumes(self) -> tuple[str, ...]:
+        """Return the names of all volumes."""
+        try:
+            return tuple(str(volume["Name"]) for volume in (await self._object("/volumes"))["Volumes"] or ())
+        except (KeyError, TypeError) as error:
+            raise DockerError(0, "malformed list of volumes from the Docker daemon") from error
+
     # Networks.
 
     async def networks(self) -> tuple[Mapping[str, Any], ...]:
