@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import fields
+from dataclasses import fields, replace
+from typing import NamedTuple
 
 from core.containers.claims import GENERATION_MAX, Claim, in_force, newest
 from core.containers.declared import placed_pairs
 from core.facts.index import FactIndex
-from core.facts.keys import data_key, read_data_key, read_project_key
+from core.facts.keys import data_key, project_key, read_data_key, read_project_key
 from core.facts.types import Body, DataClaimRecord, ProjectRecord, put
 from core.formats.versions import version_numbers
 from core.types import PeerName
-from crdt.fact import Change
+from crdt.fact import FACT_BODY_SIZE_MAX, KEY_SIZE_MAX, Change
 
 FIRST_VERSION = (0, 17, 0)
 """The first whose agent publishes claims."""
 FIELDS = tuple(field.name for field in fields(DataClaimRecord))
+
+
+class Held(NamedTuple):
+    """A claim in one host's stream."""
+
+    writer: PeerName
+    claim: Claim
 
 
 def claims_in_force(facts: FactIndex) -> list[Claim]:
@@ -26,10 +34,17 @@ def claims_in_force(facts: FactIndex) -> list[Claim]:
 
 def claims_by_project(facts: FactIndex) -> dict[str, list[Claim]]:
     """Return the newest version of every claim, including those that were replaced or have ended."""
+    held = held_by_project(facts)
+    return {project: newest(it.claim for it in held[project]) for project in sorted(held)}
+
+
+def held_by_project(facts: FactIndex) -> dict[str, list[Held]]:
+    """Return every version and copy of the claims."""
     records: list[tuple[PeerName, str, Body]] = [*facts.all(ProjectRecord), *facts.all(DataClaimRecord)]
-    by_project: dict[str, list[Claim]] = {}
-    for claim in newest(claim for writer, key, body in records for claim in claims_in(writer, key, body)):
-        by_project.setdefault(claim.project, []).append(claim)
+    by_project: dict[str, list[Held]] = {}
+    for writer, key, body in records:
+        for claim in claims_in(writer, key, body):
+            by_project.setdefault(claim.project, []).append(Held(writer, _after_downgrade(claim, facts)))
     return by_project
 
 
@@ -74,3 +89,18 @@ def named_in(record: ProjectRecord) -> tuple[str, ...]:
 def change_for(claim: Claim) -> Change:
     """Return the change that writes a claim, or a copy of it."""
     return put(data_key(*claim.id), DataClaimRecord(*(getattr(claim, name) for name in FIELDS)))
+
+
+def is_publishable(claim: Claim) -> bool:
+    """Return whether a claim fits into a fact, and is read back under the same key."""
+    change = change_for(claim)
+    is_small = len(change.key.encode()) <= KEY_SIZE_MAX and len(change.body or b"") <= FACT_BODY_SIZE_MAX
+    return is_small and all(claim.id) and read_data_key(change.key) == claim.id
+
+
+def _after_downgrade(claim: Claim, facts: FactIndex) -> Claim:
+    """An older agent keeps its claims as they were, so only its declaration shows that a service has left."""
+    record = facts.get(claim.peer, project_key(claim.project), ProjectRecord)
+    if record is None or not record.placement or version_numbers(record.version) >= FIRST_VERSION:
+        return claim
+    return replace(claim, host=record.host, placed_on=hosts_of(claim.service, record))

@@ -47,6 +47,10 @@ class Claim(DataClaimRecord):
         """Whether its host has since placed the service elsewhere."""
         return bool(self.placed_on) and self.host not in self.placed_on
 
+    def has_replica_on(self, host: str) -> bool:
+        """Return whether the user has placed the service on another host too, with data of its own."""
+        return host != self.host and host in self.placed_on and self.host in self.placed_on
+
     def ends(self, other: Claim) -> bool:
         """Return whether this claim replaces another of the same project."""
         if _was_handed_to_an_older_version(self, other):

@@ -42,6 +42,8 @@ NETWORK_FILE_SYSTEMS = (
 )
 PLACEHOLDERS = (".gitignore", ".gitkeep", ".keep", "lost+found")
 """A directory that has only these is as good as empty."""
+GENERATED_NAME = re.compile("[0-9a-f]{64}")
+"""The name that Docker gives an anonymous volume."""
 CREATION_S = 0.25
 """How long it may take to check out or copy a configuration file."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from aiohttp import web
@@ -13,7 +12,7 @@ from aiohttp import web
 from adapters.agent.dns.relays import Relays
 from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
-from adapters.agent.runtimes.docker.declaration_files import watch_declarations
+from adapters.agent.runtimes.docker.declaration_files import DeclarationWatch
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules, SetRules
 from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
@@ -33,6 +32,7 @@ from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 from core.policy.workloads import workload_of
 from core.replica import Replica
+from core.views.claims import claim_items
 
 POLICY_S, POLL_S = 10.0, 0.005
 """How long a container's start waits for the kernel to apply its policies, and the interval between checks."""
@@ -64,8 +64,9 @@ class DockerContainers(AgentPart):
         self._watcher: ContainerWatcher | None = None
 
     def routes(self) -> Iterable[Route]:
-        """Return the plugin's route."""
+        """Return the plugin's route, and that of the claims to data."""
         yield Route("POST", "/docker/join", self._join, Audience.ROOT)
+        yield Route("GET", "/projects/data", self._show_claims, Audience.READERS)
 
     def problems(self) -> Iterable[ReportedProblem]:
         """Return the watcher's problems, and those of the hold."""
@@ -99,10 +100,10 @@ class DockerContainers(AgentPart):
     async def run(self) -> None:
         """Watch until cancelled."""
         if self._watcher is not None:
-            watch = partial(watch_declarations, self._report)
+            watch = DeclarationWatch(self._report, self._watcher.storage, self._replica.facts)
             await asyncio.gather(
                 self._watcher.run(),
-                keep_running("reading placed projects", watch),
+                keep_running("reading placed projects", watch.run),
                 keep_running("maintaining the containers' gateway rules", self._watcher.gateway_rules.run),
                 keep_running("releasing the ports of starting containers", self._hold.run),
             )
@@ -111,6 +112,11 @@ class DockerContainers(AgentPart):
         """Cancel pending requests to Docker."""
         if self._watcher is not None:
             await self._watcher.close()
+
+    async def _show_claims(self, _request: web.Request) -> web.Response:
+        """A host that has not caught up may lack any claim, including its own."""
+        is_in_sync, facts = self._replica.mesh.in_sync, self._replica.facts.snapshot()
+        return web.json_response({"InSync": is_in_sync, "Claims": await asyncio.to_thread(claim_items, facts)})
 
     async def _join(self, request: web.Request) -> web.Response:
         """Respond once the container has its names and policies, as far as it is identified, and its DNS relay."""

@@ -6,32 +6,81 @@ Docker's group may write to the directory, so no link is followed, and a bad fil
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
+from adapters.agent.runtimes.docker.older_claims import FILE_SIZE_MAX, older_claims
+from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared import declaration_line
+from core.containers.claimed_storage import is_path, source_of
 from core.containers.description import Declaration
 from core.defaults import COMPOSE_DIRECTORY
 from core.events import ProjectsDeclared
+from core.facts.index import FactIndex
+from core.facts.keys import read_data_key
+from core.facts.types import DataClaimRecord
+from core.types import PeerName
 
 POLL_S = 2.0
+QUICK_POLLS = 10
+"""The readings in one interval while Compose is at work. A script may go on to another host at once."""
 PROJECTS_MAX = 256
 """More than fit among a host's records, with their containers."""
 FILE_NAME = re.compile(r"([a-z0-9][a-z0-9_-]{0,199})\.yaml")
 """Compose allows no other characters in a project's name."""
 
 
-async def watch_declarations(report: Callable[[ProjectsDeclared], None]) -> None:
-    """Report all declarations at the start and after each change, until cancelled."""
-    files, reported = DeclarationFiles(Path(COMPOSE_DIRECTORY)), None
-    while True:
-        if (found := files.read()) != reported:
-            report(ProjectsDeclared(reported := found))
-        await asyncio.sleep(POLL_S)
+class DeclarationWatch:
+    """Reports the declarations together with the state of the storage that this host has claimed."""
+
+    def __init__(self, report: Callable[[ProjectsDeclared], None], storage: StorageWatch, facts: FactIndex) -> None:
+        self._report, self._storage, self._facts = report, storage, facts
+        self._files = DeclarationFiles(Path(COMPOSE_DIRECTORY))
+        self._declarations: tuple[Declaration, ...] = ()
+        self._sources: list[str] = []
+        self._reported: ProjectsDeclared | None = None
+
+    async def run(self) -> None:
+        """Report at the start and after each change, until cancelled."""
+        while True:
+            await self._read()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(POLL_S):
+                    await self._storage.has_news.wait()
+            if self._storage.has_news.is_set():
+                self._storage.has_news.clear()
+                for _ in range(QUICK_POLLS):
+                    await self._read()
+                    await asyncio.sleep(POLL_S / QUICK_POLLS)
+
+    async def _read(self) -> None:
+        self._declarations = self._files.read()
+        self._sources = claimed_sources(self._declarations, self._facts)
+        self._storage.paths = tuple(filter(is_path, self._sources))
+        self._storage.on_change = self._report_changes
+        await self._storage.read_paths()
+        self._report_changes()
+
+    def _report_changes(self) -> None:
+        event = ProjectsDeclared(self._declarations, self._storage.sightings(self._sources))
+        if event != self._reported:
+            self._reported = event
+            self._report(event)
+
+
+def claimed_sources(declarations: Iterable[Declaration], facts: FactIndex) -> list[str]:
+    """Return the storage to watch. A claim may have no file, as on a reinstalled host."""
+    claimed = [(item.project, it.service, it.storage) for item in declarations for it in item.claims]
+    for key, record in facts.of(PeerName(facts.me.peer), DataClaimRecord):
+        project, service, holder = read_data_key(key)
+        if holder == facts.me.peer:
+            claimed.append((project, service, record.storage))
+    return sorted({source_of(project, service, it) for project, service, storage in claimed for it in storage})
 
 
 class DeclarationFiles:
@@ -75,7 +124,10 @@ class DeclarationFiles:
             fd = os.open(self._directory / f"{project}.yaml", os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
             with open(fd, "rb") as file:
                 line = file.readline(declaration_line.LINE_SIZE_MAX + 1)
+                rest = file.read(FILE_SIZE_MAX)
         except OSError as error:
             return Declaration(project, error=f"cannot be read ({error.strerror})")
         declaration = declaration_line.decode(project, line)
+        if declaration.with_data and not declaration.claims:
+            declaration = replace(declaration, claims=older_claims(declaration, rest))
         return replace(declaration, applied_ms=max(0, status.st_mtime_ns // 1_000_000) if declaration.placement else 0)

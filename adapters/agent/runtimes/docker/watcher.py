@@ -11,13 +11,14 @@ import asyncio
 from collections.abc import Callable
 
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
+from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared.docker.client import Docker, DockerError, DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.networks import Join, Network, network_of
 from adapters.shared.docker.stored_containers import stored_container, stored_containers
-from core.defaults import BUILTIN_NETWORKS, DOCKER_NETWORK, ENDPOINT
+from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT
 from core.events import (
     ContainerInspected,
     ContainerMissing,
@@ -36,13 +37,15 @@ from core.ordered_set import OrderedSet
 SIGNAL_MAX = 64
 SUMMARY_S = 5.0
 """How long a request to Docker may delay a container's start."""
+VOLUMES_S = 20.0
+"""How long the list of volumes may delay the events. Docker waits 15 s for a volume plugin that is down."""
 Report = Callable[[Event], None]
 
 
 class ContainerWatcher(EventWatcher):
     """Watches the containers of one daemon."""
 
-    KINDS = ("container", "network")
+    KINDS = ("container", "network", "volume")
     ACTIONS = (
         *("create", "start", "kill", "die", "stop", "destroy", "rename", "pause", "unpause", "health_status"),
         *("connect", "disconnect"),
@@ -56,6 +59,7 @@ class ContainerWatcher(EventWatcher):
         self.describer = describer
         self._report = report
         self.gateway_rules = gateway_rules
+        self.storage = StorageWatch()
         self.on_connected: Callable[[str], None] = lambda _holder: None
         """Gets each endpoint of a running container that has been inspected. Docker has then finished connecting it."""
         self._networks: dict[str, Network] = {}
@@ -80,11 +84,16 @@ class ContainerWatcher(EventWatcher):
         self._report(ContainersListed(containers))
         for container in containers:
             self.begin(self._inspect, container)
+        await self._list_volumes()
 
     def on_event(self, event: DockerEvent) -> None:
         """Inspect the container that an event concerns."""
         container = event.identity if event.kind == "container" else event.attributes.get("container", "")
-        if event.kind == "network" and event.action in ("create", "destroy"):
+        if event.action in ("create", "destroy") and COMPOSE_PROJECT in event.attributes:
+            self.storage.has_news.set()
+        if event.kind == "volume":
+            self.storage.volume_changed(event.identity, exists=event.action != "destroy")
+        elif event.kind == "network" and event.action in ("create", "destroy"):
             self._networks.clear()
             self._joined.clear()
         elif event.action == "kill":
@@ -99,6 +108,7 @@ class ContainerWatcher(EventWatcher):
 
     def on_docker_down(self) -> None:
         """Report the first failure in a row."""
+        self.storage.listed(None)
         if not self._is_loss_reported:
             self._is_loss_reported = True
             self._report(DockerLost())
@@ -125,6 +135,14 @@ class ContainerWatcher(EventWatcher):
         if self.is_connected and join.container not in self._starting:
             # The start may have ended already, and then no further event follows.
             self.begin(self._inspect, join.container)
+
+    async def _list_volumes(self) -> None:
+        """Docker asks each volume plugin, and one that hangs must not stop the watch of containers."""
+        try:
+            async with asyncio.timeout(VOLUMES_S):
+                self.storage.listed(await self._docker.volumes())
+        except (DockerError, TimeoutError) as error:
+            self._log(LogLevel.WARNING, f"cannot list Docker's volumes, so their loss is not noticed: {error!r}")
 
     async def _read_joining(self, join: Join) -> DockerContainer | None:
         """Read a container from Docker's files, or else its name and labels from the API; None if both fail."""
@@ -161,15 +179,20 @@ class ContainerWatcher(EventWatcher):
         try:
             inspected = await self._docker.container(container)
         except Missing:
+            await self.storage.read_paths()
             self._ignored_addresses.pop(container, None)
             self.gateway_rules.forget(container)
             self._report(ContainerMissing(container))
             return
+        if inspected.compose_service and not is_running(inspected):
+            # A directory that a service empties as it stops must be reported first, or it would count as lost.
+            await self.storage.read_paths()
         networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
         self._ignored_addresses.pop(container, None)
         if problem := _ignored_address(inspected, networks):
             self._ignored_addresses[container] = problem
         self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
+        self.storage.inspected(inspected)
         self.gateway_rules.inspected(inspected, networks)
         for settings in inspected.networks.values() if is_running(inspected) else ():
             self.on_connected(ENDPOINT + settings.endpoint_id)

@@ -35,7 +35,7 @@ def test_every_unprivileged_route_is_in_the_openapi_file_or_known_to_be_internal
     internal = {
         "/alarms", "/dns-address-attached", "/dns-ready", "/hosts/public", "/ipam/idle", "/lookup/{name}", "/notices",
         "/peers", "/policies", "/policies/drops", "/policies/drops/names", "/policies/notes", "/policies/why",
-        "/projects/local", "/ps", "/services",
+        "/projects/data", "/projects/local", "/ps", "/services",
         "/services/{name}", "/status-blocks", "/troubles", "/version", "/waiting", "/why/public", "/workloads",
     }  # fmt: skip
     served = {route.path for route in routes if route.audience not in (Audience.ROOT, Audience.BROWSERS)}

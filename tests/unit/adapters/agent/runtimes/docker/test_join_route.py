@@ -40,6 +40,9 @@ class Docker:
     def __init__(self, driver: str) -> None:
         self._driver = driver
 
+    async def volumes(self) -> tuple[str, ...]:
+        return ()
+
     async def existing(self) -> tuple[str, ...]:
         return (ID,)
 

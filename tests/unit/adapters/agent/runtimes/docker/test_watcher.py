@@ -41,6 +41,9 @@ class Host:
     async def existing(self) -> tuple[str, ...]:
         return (ID,) * self.exists
 
+    async def volumes(self) -> tuple[str, ...]:
+        return ("shop_data",)
+
     async def container(self, name: str) -> DockerContainer:
         self.inspections += 1
         if not self.exists:

@@ -1,0 +1,77 @@
+"""Tests how a claim follows its storage, and which claims replace others."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.containers.claimed_storage import first_seen, observed, resumed
+from core.containers.claims import REPLACED_MAX, Claim, in_force, next_generation, replacing
+from core.containers.description import Sighting
+
+USED = Claim("a", 1, project="shop", service="db", peer="A", has_data=True, storage=("v",), used=("v",), inodes=(0,))
+DIRECTORY = replace(USED, storage=("/d",), used=("/d",), inodes=(7,))
+GONE, BACK = Sighting("v", False), Sighting("v", True)
+REMOVED, CREATED = Sighting("v", False, is_witnessed=True), Sighting("v", True, is_witnessed=True, is_new=True)
+
+
+def after(claim: Claim, *sightings: Sighting, is_running: bool = False, has_started: bool = False) -> tuple:
+    for sighting in sightings:
+        claim = observed(claim, {sighting.source: sighting}, is_running=is_running, has_started=has_started)
+    return claim.has_data, bool(claim.missing), bool(claim.lost)
+
+
+@pytest.mark.parametrize(
+    ("sightings", "expected"),
+    [
+        ([REMOVED], (False, False, False)),
+        ([REMOVED, CREATED], (True, False, False)),
+        ([GONE], (True, True, False)),
+        ([GONE, BACK], (True, False, False)),
+        ([GONE, CREATED], (True, True, True)),
+        ([GONE, CREATED, REMOVED, BACK], (True, True, True)),
+    ],
+)
+def test_only_a_removal_that_the_agent_has_seen_is_deliberate(sightings: list, expected: tuple) -> None:
+    assert after(USED, *sightings) == expected
+
+
+def test_a_directory_is_missing_unless_its_service_has_emptied_it() -> None:
+    assert after(DIRECTORY, Sighting("/d", False, inode=7), is_running=True) == (True, False, False)
+    assert after(DIRECTORY, Sighting("/d", False, inode=7)) == (True, True, False)
+    assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True) == (True, True, False)
+    assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True, has_started=True) == (True, True, True)
+
+
+def test_a_volume_that_was_created_before_its_claim_returned_is_lost() -> None:
+    assert after(resumed(USED, {"v": CREATED}), CREATED) == (True, True, True)
+    assert resumed(USED, {"v": BACK}) == USED
+
+
+def test_an_absent_volume_of_0_16_0_was_deleted_unless_the_host_was_restored() -> None:
+    unwatched = replace(USED, generation=0, used=(), inodes=())
+    assert after(first_seen(unwatched, {"v": GONE}, is_restored=False), GONE) == (False, False, False)
+    assert after(first_seen(unwatched, {"v": GONE}, is_restored=True), GONE) == (True, True, False)
+
+
+def test_a_higher_generation_replaces_only_what_it_has_seen() -> None:
+    other = replace(USED, host="b", peer="B", generation=9)
+    assert in_force([USED, other]) == [USED, other]
+    successor = replace(other, replaces=replacing([USED]))
+    assert in_force([USED, successor]) == [successor]
+    assert len(in_force([replace(USED, generation=next_generation([successor])), successor])) == 2
+
+
+def test_an_older_version_takes_a_service_that_was_given_to_it() -> None:
+    older = replace(USED, host="b", peer="B", generation=0, placed_on=("b",))
+    giver = replace(USED, placed_on=("a",), replaces=replacing([older]))
+    assert in_force([giver, older]) == [giver]
+    assert in_force([replace(giver, placed_on=("b",)), older]) == [older]
+
+
+def test_a_claim_names_a_limited_number_of_predecessors_and_the_newest_first() -> None:
+    claim = USED
+    for number in range(2 * REPLACED_MAX):
+        claim = replace(claim, peer=f"P{number}", replaces=replacing([claim]))
+    assert (len(claim.replaces), claim.replaces[0]) == (REPLACED_MAX, f"db P{2 * REPLACED_MAX - 2} 1")
