@@ -40,6 +40,13 @@ _PROJECT_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "HOSTS": lambda service: ", ".join(service["Hosts"]),
     "NETWORKS": lambda service: ", ".join(service["Networks"]),
 }
+_CLAIM_COLUMNS: Mapping[str, Callable[[Item], str]] = {
+    "PROJECT": lambda claim: claim["Project"],
+    "SERVICE": lambda claim: claim["Service"],
+    "DATA LAST USED ON": lambda claim: f"{claim['Host']} ({claim['Peer']})",
+    "STORAGE": lambda claim: ", ".join(claim["Used"]),
+    "MISSING": lambda claim: ", ".join(claim["Missing"]),
+}
 
 
 def host_table(hosts: Sequence[Item]) -> list[str]:
@@ -50,6 +57,11 @@ def host_table(hosts: Sequence[Item]) -> list[str]:
 def project_table(services: Sequence[Item], *, has_notes: bool = True) -> list[str]:
     """Return a heading, and a line for each service. The columns that scripts read do not include the notes."""
     return _table({**_PROJECT_COLUMNS, **({"NOTES": _placement_notes} if has_notes else {})}, services)
+
+
+def claim_table(claims: Sequence[Item]) -> list[str]:
+    """Return a heading, and a line for each claim to a service's data; nothing without any."""
+    return _table(_CLAIM_COLUMNS, claims)
 
 
 def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:

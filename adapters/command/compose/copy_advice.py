@@ -5,9 +5,13 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from adapters.command.compose.claims import Taking
 from adapters.command.compose.data import Kind
 from adapters.command.compose.moves import Move
 from adapters.command.compose.project import listed
+from adapters.command.compose.whereabouts import Whereabouts
+
+RECOVERY = "see 'Recover from a lost host' in docs/how-to/compose-storage.md"
 
 
 def advice_for(move: Move, project: str) -> Iterator[str]:
@@ -18,6 +22,7 @@ def advice_for(move: Move, project: str) -> Iterator[str]:
         yield f"If {service} only reads {paths}, add :ro to the mount in the Compose file; it is then no longer data."
     # A stopped container, or an old placement, says less than a container that runs.
     sources = (move.sources & evidence.running) or (move.sources & evidence.with_container) or move.sources
+    sources = move.change.claimants or sources
     if move.is_duplicate:
         yield f"To keep one copy of the data, place {service} only on the host that has it."
     elif move.targets_have_it:
@@ -30,10 +35,28 @@ def advice_for(move: Move, project: str) -> Iterator[str]:
     elif listed(sources) not in move.change.connected:
         yield (
             f"{listed(sources)} is not connected, so its data cannot be sent. If that host is lost, restore a backup: "
-            "see 'Recover from a lost host' in docs/how-to/compose-storage.md."
+            f"{RECOVERY}."
         )
     else:
         yield from _how_to_send(move, project, listed(sources), targets)
+
+
+def advice_for_claims(evidence: Whereabouts, taking: Taking, project: str) -> Iterator[str]:
+    """Yield where the data was last used, and in which cases the refusal is to be overridden."""
+    service, rivals = evidence.service, taking.rivals()
+    for claim in rivals:
+        where = f", in {listed(claim.used)}" if claim.used else ""
+        yield f"The data of {claim.service} was last used on {claim.host}{where}."
+    if not rivals:
+        yield f"If a disk is not mounted, mount it. If the data is lost, restore a backup: {RECOVERY}."
+    if present := listed(str(storage) for storage in evidence.storage if storage.is_here):
+        yield f"This host has {present}. If that is a restored backup, or the data that you want, use --force once."
+    else:
+        yield "After you have restored a backup here, use --force once."
+    yield f"For a deliberate fresh start, --force gives up the former data of {service}, and deletes nothing."
+    if taking.may_be_unrelated():
+        hosts = listed(claim.host for claim in rivals)
+        yield f"If {project} on {hosts} is an unrelated project, use --force once; each host then keeps its own data."
 
 
 def _how_to_send(move: Move, project: str, source: str, target: str) -> Iterator[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -12,10 +11,8 @@ from adapters.command.compose.project import Project, listed
 from adapters.command.compose.situation import Situation
 from adapters.command.compose.stored import Placement
 from adapters.shared.docker.container import DockerContainer, Mount
-from adapters.shared.docker.storage import HostPath, PathKind, Volume, is_data
-
-GENERATED_NAME = re.compile("[0-9a-f]{64}")
-"""The name that Docker gives an anonymous volume."""
+from adapters.shared.docker.storage import GENERATED_NAME, HostPath, PathKind, Volume, is_data
+from core.containers.description import ANONYMOUS
 
 
 class Kind(Enum):
@@ -42,7 +39,7 @@ class Storage:
     @property
     def identity(self) -> str:
         """What stays the same on another host, or under another name of the service."""
-        return f"anonymous:{self.target}" if self.kind is Kind.ANONYMOUS else self.source
+        return ANONYMOUS + self.target if self.kind is Kind.ANONYMOUS else self.source
 
     def __str__(self) -> str:
         return f"{self.kind.value} {self.source}" if self.source else f"the anonymous volume at {self.target}"

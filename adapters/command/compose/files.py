@@ -36,7 +36,7 @@ from adapters.command.compose.stored import (
 from adapters.shared import declaration_line
 from adapters.shared.atomic_file import Access, atomic_update
 from adapters.shared.command_line import Failure
-from core.containers.description import Declaration
+from core.containers.description import ClaimedService, Declaration
 
 ENV, GUARD, OWN_OVERRIDE = Path(".env"), "compose.override.yml", "compose.override.yaml"
 MAIN_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -188,6 +188,11 @@ def read_applied(project: str) -> Applied | None:
         return parse_applied(_document(path)[APPLIED_KEY], _document(path, guesses_types=True)[APPLIED_KEY])
     except (ComposeError, KeyError, TypeError, ValueError, AttributeError):
         raise Failure(f"{path} is damaged: delete it, and repeat this command") from None
+
+
+def read_claimed(project: str) -> tuple[ClaimedService, ...]:
+    """Return what the last run has claimed for this host. An older version claims nothing."""
+    return _declaration_in(_text(host_file(project)), project).claims
 
 
 def _declaration_in(text: str, project: str) -> Declaration:

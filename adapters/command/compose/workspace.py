@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 from adapters.command.compose import agent, env_update
 from adapters.command.compose.engine import Compose, Daemon
 from adapters.command.compose.files import ENV, ProjectFiles, enter_project_directory
@@ -12,6 +14,9 @@ from adapters.command.compose.runner import Runner
 from adapters.command.compose.situation import Situation
 from adapters.command.compose.survey import Surveyor, read_project
 from adapters.shared.command_line import Failure
+
+VERDICT_S, POLL_S = 10.0, 0.25
+"""How long the agent may take to see that a volume or a directory has changed, and the pause between two plans."""
 
 
 class Workspace:
@@ -32,9 +37,14 @@ class Workspace:
         self._surveyor = Surveyor(compose, self.daemon, self.files, self.project)
 
     def plan_up(self, request: Request) -> tuple[Plan, Situation]:
-        """Plan a placement for the current state."""
-        situation = self._surveyor.situation(agent.hosts())
-        return plan_up(self.project, situation, request), situation
+        """Plan a placement for the current state. After `down --volumes`, the agent may still lack the event."""
+        deadline_s = time.monotonic() + VERDICT_S
+        while True:
+            situation = self._surveyor.situation(agent.hosts())
+            plan = plan_up(self.project, situation, request)
+            if not plan.awaits_agent or time.monotonic() >= deadline_s:
+                return plan, situation
+            time.sleep(POLL_S)
 
     def plan_undo(self, request: Request) -> tuple[Plan, Situation]:
         """Plan the return to Docker's own networks."""

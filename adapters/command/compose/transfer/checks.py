@@ -55,7 +55,11 @@ def doubts(side: Side, services: Collection[str]) -> Iterator[str]:
     for evidence in (evidence for evidence in side.plan.found if evidence.service in services):
         overruled = evidence.overruled - evidence.running.intersection(named)
         holders = evidence.placed | (evidence.with_container - overruled)
-        if third := listed(holders - {side.situation.me, side.other.name}):
+        both = {side.situation.me, side.other.name}
+        # The claims of third hosts may be those of replicas or of unrelated projects.
+        if not any(claim.host in both for claim in evidence.claims):
+            holders |= {claim.host for claim in evidence.claims if claim.has_data}
+        if third := listed(holders - both):
             yield f"{third} may have newer data of {evidence.service}: first apply the current placement on every host"
         if evidence.former_names:
             yield (

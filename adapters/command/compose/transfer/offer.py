@@ -37,8 +37,7 @@ class Departure:
 
 def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
     """Plan the move of all services with data that leave this host for the other. Raises: Failure."""
-    services = _leaving(side)
-    refuse(doubts(side, services))
+    services = leaving_services(side)
     all_mounts = [(name, storage) for name in services for storage in _storage_of(side, name)]
     mounts = [(name, storage) for name, storage in all_mounts if storage.source]
     warnings = [_detached(name, storage) for name, storage in all_mounts if not storage.source]
@@ -73,6 +72,13 @@ def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
     return Departure(offer, list(inspected), record, warnings, list(stop_steps(side, record)))
 
 
+def leaving_services(side: Side) -> list[str]:
+    """Return the services that move, if this host has their current data. Raises: Failure."""
+    services = _leaving(side)
+    refuse((*doubts(side, services), *_outdated(side, services)))
+    return services
+
+
 def _leaving(side: Side) -> list[str]:
     """Return the services with data that move, and their sidecars, which must stop and start with them."""
     me, target, record = side.situation.me, side.other.name, side.record
@@ -88,6 +94,21 @@ def _leaving(side: Side) -> list[str]:
             "without --send-to if it has already moved"
         )
     return [name for name in placed_there if {name, *side.project.owners(name)}.intersection(with_data)]
+
+
+def _outdated(side: Side, services: Sequence[str]) -> Iterator[str]:
+    """Yield why this host's storage is not what the services last used. Its copy would replace the real data."""
+    me, target = side.situation.me, side.other.name
+    # The target of an unfinished move may already have taken the claim.
+    for evidence in (it for it in side.plan.found if it.service in services and side.record is None):
+        own = [claim for claim in evidence.claims if claim.host == me]
+        if lost := listed(identity for claim in own for identity in claim.missing):
+            yield (
+                f"{evidence.service} has lost its data in {lost}: first run 'weave compose-up' here, which shows how "
+                "to restore a backup, or to accept the present data"
+            )
+        if not own and any(claim.host == target and claim.has_data for claim in evidence.claims):
+            yield f"{target} has newer data of {evidence.service}: run this without --send-to"
 
 
 def _has_current_data(evidence: Whereabouts, me: str) -> bool:

@@ -64,8 +64,9 @@ def install_samples(samples: Path) -> None:
 
 
 def declaration_and_services(path: Path) -> tuple[str, str]:
+    """Return the declaration without the claims, which older versions lack and ignore, and the overrides."""
     text = path.read_text()
-    return text.splitlines()[0], text[text.index("\nservices:") :]
+    return text.splitlines()[0].partition(', "claims": ')[0].removesuffix("}"), text[text.index("\nservices:") :]
 
 
 def test_the_files_of_0_10_0_are_read_and_weave_yaml_only_gains_the_peer_names() -> None:

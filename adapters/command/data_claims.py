@@ -1,0 +1,43 @@
+"""Fetches the claims to the data of Compose services (`core.views.claims`) from the agent."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from adapters.command.common import send_request_raw
+from adapters.command.host_list import Item
+from adapters.shared.agent_client import RouteNotFound
+
+
+class Claims(NamedTuple):
+    """The agent's response."""
+
+    items: list[Item]
+    is_in_sync: bool
+
+
+def fetch_claims() -> Claims:
+    """Return all claims; none if the agent is older than this command. Raises: AgentError."""
+    try:
+        response = json.loads(send_request_raw("GET", "/projects/data"))
+    except RouteNotFound:
+        return Claims([], is_in_sync=True)
+    return Claims(response["Claims"], response["InSync"])
+
+
+def idle_claims(claims: Sequence[Item], services: Sequence[Item], terms: Sequence[str]) -> list[Item]:
+    """Return the claims in force that the table of services does not imply, if they match any of the search terms."""
+    in_table = {
+        (service["Project"], service["Service"], container.get("Peer"))
+        for service in services
+        for container in service["Containers"]
+    }
+
+    def is_listed(claim: Item) -> bool:
+        is_implied = (claim["Project"], claim["Service"], claim["Peer"]) in in_table and not claim["Missing"]
+        names = [claim[key].lower() for key in ("Project", "Service", "Host")]
+        return claim["InForce"] and not is_implied and (not terms or any(term in names for term in terms))
+
+    return list(filter(is_listed, claims))
