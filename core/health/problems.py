@@ -155,6 +155,8 @@ class Problem(StrEnum):
     """A Compose service has no container on a host on which it is placed."""
     SERVICE_STOPPED = "service-stopped"
     SERVICE_MISPLACED = "service-misplaced"
+    SERVICE_WITHOUT_DATA = "service-without-data"
+    """A Compose service runs on other storage than it last used, and the user has not accepted that."""
     PROJECT_DIFFERS = "project-differs"
     """Hosts have applied different placements, or different versions of the Compose file."""
     DECLARATION_UNUSABLE = "declaration-unusable"

@@ -85,6 +85,7 @@ APPLICATIONS = (
     Problem.SERVICE_MISSING,
     Problem.SERVICE_STOPPED,
     Problem.SERVICE_MISPLACED,
+    Problem.SERVICE_WITHOUT_DATA,
     Problem.PROJECT_DIFFERS,
     Problem.VOLUME_SPLIT,
     # `Export`, and the steps that apply policies.

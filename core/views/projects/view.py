@@ -4,8 +4,9 @@
                     ├─▶                                          ├─▶ types.Projects
     placements.py ──┘   without one:        inferred.py ─────────┘
 
-A project is down if a service that it needs has no ready replica, has unintended copies of its data, or is cut off on a
-bridge. Whatever else differs from its placement is a warning, unless the user has stopped it on all hosts.
+A project is down if a service that it needs has no ready replica, runs without its data or has unintended copies of
+it, or is cut off on a bridge. Whatever else differs from its placement is a warning, unless the user has stopped it on
+all hosts.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from core.containers.claim_facts import claims_by_project
+from core.containers.claims import Claim
 from core.containers.declared import project_records
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
@@ -40,6 +43,7 @@ from core.views.projects.types import (
     ProjectProblem,
     Projects,
 )
+from core.views.projects.without_data import DataClaims
 from core.views.status import Status
 
 
@@ -47,7 +51,7 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
     """Return all projects. O(containers)."""
     states = routed_states(status, host_states(status, facts))
     hosts = sorted(states, key=lambda peer: not is_reached(states, peer))
-    records = project_records(facts, states)
+    records, claims = project_records(facts, states), claims_by_project(facts)
     replicas = list(service_replicas(facts, states, waiting_holders(status)))
     grouped: dict[str, dict[str, list[ServiceReplica]]] = {}
     for replica in replicas:
@@ -58,7 +62,7 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
     for name, own in sorted(grouped.items()):
         placements = Placements(facts, records.get(name, {}), hosts)
         declared_networks.add_all(sorted(placements.networks))
-        judge = _Judge(facts, states, name, own, placements, status.config.domain)
+        judge = _Judge(facts, states, name, own, placements, status.config.domain, claims.get(name, ()))
         if judge.services:
             found = list(judge.problems(running_in))
             projects[name] = judge.project(found)
@@ -101,11 +105,21 @@ class _Judge:
     """Judges one project, by its declarations if it has any."""
 
     def __init__(
-        self, facts: FactIndex, states: HostStates, name: str, replicas: Replicas, placements: Placements, domain: str
+        self,
+        facts: FactIndex,
+        states: HostStates,
+        name: str,
+        replicas: Replicas,
+        placements: Placements,
+        domain: str,
+        claims: Sequence[Claim],
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._domain = domain
-        self._declared = DeclaredProject(facts, states, name, placements) if placements.declarations else None
+        data = DataClaims(facts, claims, placements)
+        self._without_data = list(data.without_data(replica for own in replicas.values() for replica in own))
+        self._hosts_without_data = [found.replica.peer for found in self._without_data]
+        self._declared = DeclaredProject(facts, states, name, placements, data) if placements.declarations else None
         self._replicas = self._own_replicas(replicas)
         self.services = self._list_services()
         self._spanning = [service for service in self.services if not self._is_separate(service)]
@@ -118,6 +132,8 @@ class _Judge:
 
     def problems(self, running_in: Mapping[str, OrderedSet[str]]) -> Iterator[ProjectProblem]:
         """Yield the project's problems, given the projects in which each service runs."""
+        for found in self._without_data:
+            yield ProjectProblem(found.problem(CHECK), (found.replica.service,))
         if self._declared is not None and not self._is_stopped:
             yield from self._declared.problems(self.services)
         for service in self._spanning:
@@ -149,7 +165,11 @@ class _Judge:
         if not placements.records:
             return replicas
         return {
-            service: [with_outcome(it, placements) for it in own if declared is None or declared.owns(it)]
+            service: [
+                with_outcome(it, placements)
+                for it in own
+                if declared is None or declared.owns(it) or it.peer in self._hosts_without_data
+            ]
             for service, own in replicas.items()
         }
 
@@ -158,7 +178,10 @@ class _Judge:
             has_containers = any(self._replicas.values())
             return self._declared.services(self._replicas) if has_containers else []
         # Without a placement, nothing says that a service on none of our networks belongs to the same application.
-        members = {name: tuple(it for it in own if it.record) for name, own in sorted(self._replicas.items())}
+        members = {
+            name: tuple(it for it in own if it.record or it.peer in self._hosts_without_data)
+            for name, own in sorted(self._replicas.items())
+        }
         return [ComposeService(self._name, name, own) for name, own in members.items() if own]
 
     def _missing_dependencies(self) -> dict[str, str]:
@@ -174,6 +197,8 @@ class _Judge:
         declared = self._declared
         if declared is not None and (defect := declared.defect(service)):
             return defect
+        if found := next((it for it in self._without_data if it.replica.service == service.name), None):
+            return f"it {found.text}"
         if service.ready or service.is_completed or (declared is not None and not declared.is_needed(service)):
             return ""
         placed = [it for it in service.replicas if it.is_running or not self._is_leftover(it)]

@@ -1,0 +1,42 @@
+"""Tests that a service which runs without its data is reported, and that other services are not."""
+
+from __future__ import annotations
+
+from core.containers.description import ClaimedService, Sighting
+from core.events import ProjectsDeclared
+from core.health.problems import Problem
+from tests.unit.core.containers.compose_hosts import ConnectedHost
+from tests.unit.core.views.projects.placed_shop import PLACEMENT, PlacedShop, declaration
+
+
+def claim(host: ConnectedHost, sighting: Sighting, words: str = PLACEMENT, generation: int = 1) -> None:
+    config = host.replica.config
+    claimed = ClaimedService("db", config.peer, generation, storage=("shop_data",))
+    host.happens(ProjectsDeclared((declaration(config.nickname, words, claims=(claimed,)),), (sighting,)))
+
+
+def test_a_database_on_a_new_volume_is_down_until_the_user_accepts_it() -> None:
+    shop, created = PlacedShop(), Sighting("shop_data", True, is_witnessed=True, is_new=True)
+    shop.declare(shop.vps)
+    shop.start(shop.vps, "web")
+    claim(shop.home, Sighting("shop_data", True))
+    claim(shop.home, Sighting("shop_data", False))
+    assert "db lacks its data, which was in shop_data: move that, or restore a backup" in shop.why("shop")[1]
+
+    claim(shop.home, created)
+    shop.start(shop.home, "db")
+    assert shop.verdict() == (["db"], [Problem.SERVICE_WITHOUT_DATA])
+    headline, advice, *_ = shop.why("shop")
+    assert headline.startswith("the Compose project shop is down: it has db, which runs on home without its data")
+    assert ("backup" in advice, "--force" in advice) == (True, False)
+
+    claim(shop.home, created, generation=2)
+    assert shop.verdict() == ([], [])
+
+
+def test_an_unrelated_project_on_dockers_own_networks_is_not_judged() -> None:
+    shop = PlacedShop()
+    claim(shop.home, Sighting("shop_data", True), "home=db")
+    shop.start(shop.home, "db")
+    shop.start(shop.vps, "db", "bridge:shop_default")
+    assert Problem.SERVICE_WITHOUT_DATA not in shop.problems()
