@@ -35,6 +35,7 @@ TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 LONG = (
     "tests/endurance/test_short_run.py",
     "tests/docker/versions/test_compose_up.py",
+    "tests/docker/versions/test_compose_up_claims.py",
     "tests/docker/versions/test_compose_up_data.py",
     "tests/docker/versions/test_compose_up_transfer.py",
     "tests/docker/versions/test_compose_up_updates.py",
