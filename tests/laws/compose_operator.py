@@ -173,7 +173,9 @@ class Operator:
         self._network.back_up(machine)
 
     def restore_the_data(self, machine: Machine) -> None:
-        if self._source not in machine.records and machine is not self._holder:
+        # Files that are back in their directory, on the host that has the claim, are its data by the user's choice.
+        is_put_back = self._holder is not None and machine.peer == self._holder.peer and self._source.startswith("/")
+        if self._source not in machine.records and machine is not self._holder and not is_put_back:
             self._note(machine, "restore an old backup of the data")
             self._copy(next(self._versions), machine)
 

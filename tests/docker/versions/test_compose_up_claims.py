@@ -18,6 +18,7 @@ from tests.support.waiting import eventually_contains
 
 DB = {"db": IDLE | {"volumes": ["data:/data"]}}
 API = "busybox wget -qO- http://127.0.0.1:6784"
+ON_A_TERMINAL = "python3 -c 'import pty, sys; pty.spawn(sys.argv[1:])' </dev/null"
 RUNS = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' $(docker ps -q)"
 
 
@@ -41,7 +42,7 @@ def test_a_database_starts_empty_only_after_its_volume_was_deleted_on_purpose(pa
     a, b = on_both(pair, "kept", DB, volumes={"data": {}})
     a("weave compose-up $A; docker compose down --volumes; weave compose-up; docker compose down")
     await_claims(b, "kept", (a, ["kept_data"]))
-    assert "kept_data" in b("script -qec 'weave ls --projects kept' /dev/null")
+    assert "kept_data" in b(f"{ON_A_TERMINAL} weave ls --projects kept")
     assert "kept" not in b("weave ls --projects")
     message = b.refusal("weave compose-up $A= $B")
     assert f"The data of db was last used on {a.host.name}, in kept_data." in message
