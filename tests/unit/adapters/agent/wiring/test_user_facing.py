@@ -33,9 +33,9 @@ def test_no_route_is_served_by_two_components(routes: list[Route]) -> None:
 
 def test_every_unprivileged_route_is_in_the_openapi_file_or_known_to_be_internal(routes: list[Route]) -> None:
     internal = {
-        "/alarms", "/dns-address-attached", "/dns-ready", "/hosts/public", "/ipam/idle", "/lookup/{name}", "/notices",
-        "/peers", "/policies", "/policies/drops", "/policies/drops/names", "/policies/notes", "/policies/why",
-        "/projects/data", "/projects/local", "/ps", "/services",
+        "/alarms", "/carried-pairs", "/dns-address-attached", "/dns-ready", "/hosts/public", "/ipam/idle",
+        "/lookup/{name}", "/notices", "/peers", "/policies", "/policies/drops", "/policies/drops/names",
+        "/policies/notes", "/policies/why", "/projects/data", "/projects/local", "/ps", "/services",
         "/services/{name}", "/status-blocks", "/troubles", "/version", "/waiting", "/why/public", "/workloads",
     }  # fmt: skip
     served = {route.path for route in routes if route.audience not in (Audience.ROOT, Audience.BROWSERS)}
