@@ -20,6 +20,8 @@ REMEMBERED_MAX = 4096
 """The volumes whose last event is remembered, and the anonymous ones whose service is. A CI host churns thousands."""
 INSPECTION_S = 1.0
 """How long a dying disk may delay the report."""
+RUNTIME_SUFFIXES = (".pid", ".lock")
+"""A service deletes such files when it stops, as it does its sockets. At a shutdown, the agent cannot see that."""
 
 
 class StorageWatch:
@@ -116,9 +118,14 @@ def _sighting_of(path: str) -> Sighting:
         if not stat.S_ISDIR(status.st_mode):
             return Sighting(path, status.st_size > 0, inode=status.st_ino)
         with os.scandir(path) as entries:
-            return Sighting(path, any(entry.name not in PLACEHOLDERS for entry in entries), inode=status.st_ino)
+            return Sighting(path, any(map(_is_lasting, entries)), inode=status.st_ino)
     except (FileNotFoundError, NotADirectoryError):
         return Sighting(path, False)
     except (OSError, ValueError):
         # As for the command, a path that cannot be read has files.
         return Sighting(path, True)
+
+
+def _is_lasting(entry: os.DirEntry[str]) -> bool:
+    is_special = not (entry.is_symlink() or entry.is_file() or entry.is_dir())
+    return not (is_special or entry.name in PLACEHOLDERS or entry.name.endswith(RUNTIME_SUFFIXES))

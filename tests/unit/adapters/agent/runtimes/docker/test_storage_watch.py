@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import stat
 import threading
 from pathlib import Path
 
@@ -72,3 +74,21 @@ def test_the_storage_of_an_older_file_is_read_from_its_yaml(tmp_path: Path) -> N
     shop, torn = DeclarationFiles(tmp_path).read()
     assert shop.claims == (ClaimedService("db", PEERS["a"], storage=("/var/lib/shop/files", "shop_data")),)
     assert (torn.claims, torn.with_data) == ((), ("db",))
+
+
+def test_a_directory_with_only_placeholders_and_runtime_files_has_no_data(tmp_path: Path) -> None:
+    async def test() -> None:
+        watch = StorageWatch()
+        watch.listed([])
+        watch.paths = (str(tmp_path),)
+        await watch.read_paths()
+        assert [it.is_present for it in watch.sightings(watch.paths)] == [False]
+        (tmp_path / "base").mkdir()
+        await watch.read_paths()
+        assert [it.is_present for it in watch.sightings(watch.paths)] == [True]
+
+    for name in (".gitkeep", "mysqld.pid", ".s.PGSQL.5432.lock"):
+        (tmp_path / name).touch()
+    os.mknod(tmp_path / ".s.PGSQL.5432", stat.S_IFSOCK)
+    os.mkfifo(tmp_path / "control")
+    run(test)
