@@ -247,11 +247,16 @@ class ClaimUpkeep:
             claim = claimed_storage.resumed(claim, self._sightings)
         running = self._containers_of(claim)
         with_storage = [ident for ident in self._with_storage.get(claim.id, ()) if ident in running]
-        claim = claimed_storage.observed(
-            claim, self._sightings, is_running=bool(running), has_started=len(running) > len(with_storage)
-        )
+        in_use = claim.storage if running else self._storage_in_use()
+        has_started = len(running) > len(with_storage)
+        claim = claimed_storage.observed(claim, self._sightings, in_use=in_use, has_started=has_started)
         self._with_storage[claim.id] = with_storage if claim.missing else running
         return claim
+
+    def _storage_in_use(self) -> tuple[str, ...]:
+        """Return the storage of all running services. Several may share a directory, such as a queue of files."""
+        claims = (self._claimed[service] for service in self._running.values() if service in self._claimed)
+        return tuple(identity for claimed in claims for identity in claimed.storage)
 
     def _is_sighted(self, claim: Claim) -> bool:
         """Return whether the state of all storage is known, apart from anonymous volumes, which may be detached."""

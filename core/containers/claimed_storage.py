@@ -2,7 +2,7 @@
 
 | State   | What the agent sees                                                       | Next state |
 | unused  | The volume exists, or the path has files                                  | used       |
-| used    | Docker removes the volume, or the running service empties its directory   | unused     |
+| used    | Docker removes the volume, or a running service empties the directory     | unused     |
 | used    | It is gone in any other way, as on a new disk                             | missing    |
 | missing | It is back, as after a late mount                                         | used       |
 | missing | Docker creates the volume again, or the service starts without it         | lost       |
@@ -12,7 +12,7 @@ Nothing shows whether lost storage holds a restored backup or an empty database,
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from core.containers.claims import Claim
@@ -70,8 +70,12 @@ def resumed(claim: Claim, sightings: Sightings) -> Claim:
     return replace(claim, missing=tuple(dict.fromkeys((*claim.missing, *recreated))))
 
 
-def observed(claim: Claim, sightings: Sightings, *, is_running: bool, has_started: bool) -> Claim:
-    """Return a claim in its next state. `has_started` is whether a container runs that never had all the storage."""
+def observed(claim: Claim, sightings: Sightings, *, in_use: Collection[str], has_started: bool) -> Claim:
+    """Return a claim in its next state.
+
+    `in_use` is the storage of the running services, and `has_started` is whether a container of this one runs that
+    never had all its storage.
+    """
     used, missing, lost = _used(claim), list(claim.missing), list(claim.lost)
     seen = sighted(claim, sightings)
     for identity, sighting in seen.items():
@@ -87,7 +91,7 @@ def observed(claim: Claim, sightings: Sightings, *, is_running: bool, has_starte
             used[identity] = sighting.inode
         elif identity in used:
             # A directory that was replaced or unmounted has another inode.
-            is_emptied = is_running and sighting.inode != 0 and sighting.inode == used[identity]
+            is_emptied = identity in in_use and sighting.inode != 0 and sighting.inode == used[identity]
             if sighting.is_witnessed or is_emptied:
                 del used[identity]
             else:

@@ -17,8 +17,9 @@ REMOVED, CREATED = Sighting("v", False, is_witnessed=True), Sighting("v", True, 
 
 
 def after(claim: Claim, *sightings: Sighting, is_running: bool = False, has_started: bool = False) -> tuple:
+    in_use = claim.storage if is_running else ()
     for sighting in sightings:
-        claim = observed(claim, {sighting.source: sighting}, is_running=is_running, has_started=has_started)
+        claim = observed(claim, {sighting.source: sighting}, in_use=in_use, has_started=has_started)
     return claim.has_data, bool(claim.missing), bool(claim.lost)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from core.containers.description import ClaimedService, Sighting
 from core.events import ProjectsDeclared
 from core.health.problems import Problem
@@ -40,3 +42,16 @@ def test_an_unrelated_project_on_dockers_own_networks_is_not_judged() -> None:
     shop.start(shop.home, "db")
     shop.start(shop.vps, "db", "bridge:shop_default")
     assert Problem.SERVICE_WITHOUT_DATA not in shop.problems()
+
+
+@pytest.mark.parametrize(("path", "expected"), [("/spool", []), ("/other", [Problem.SERVICE_WITHOUT_DATA])])
+def test_a_running_service_may_empty_a_directory_that_it_shares(path: str, expected: list[Problem]) -> None:
+    shop = PlacedShop()
+    peer = shop.home.replica.config.peer
+    claims = (ClaimedService("db", peer, 1, storage=("/spool",)), ClaimedService("web", peer, 1, storage=(path,)))
+    file = declaration("home", "home=db,web", with_data=("db", "web"), claims=claims)
+    shop.start(shop.home, "web")
+    for has_files in (True, False):
+        shop.home.happens(ProjectsDeclared((file,), (Sighting("/spool", has_files, inode=7), Sighting("/other", True))))
+    shop.start(shop.home, "db")
+    assert shop.verdict()[1] == expected
