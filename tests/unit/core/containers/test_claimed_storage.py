@@ -76,3 +76,7 @@ def test_a_claim_names_a_limited_number_of_predecessors_and_the_newest_first() -
     for number in range(2 * REPLACED_MAX):
         claim = replace(claim, peer=f"P{number}", replaces=replacing([claim]))
     assert (len(claim.replaces), claim.replaces[0]) == (REPLACED_MAX, f"db P{2 * REPLACED_MAX - 2} 1")
+
+
+def test_the_removal_of_a_volume_keeps_the_claim_to_a_directory_that_the_agent_cannot_see() -> None:
+    assert after(replace(USED, storage=("v", "/d")), REMOVED) == (True, False, False)

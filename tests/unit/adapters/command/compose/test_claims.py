@@ -12,10 +12,11 @@ from adapters.command.compose.plan import Plan
 from adapters.command.compose.project import Project
 from adapters.command.compose.risks import refusal
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.storage import Volume
+from adapters.shared.docker.storage import HostPath, PathKind, Volume
 from core.containers.claims import Claim
 from tests.unit.adapters.command.compose.situations import (
     NAMED,
+    PATHS,
     PEERS,
     VOLUME_HERE,
     after,
@@ -150,3 +151,11 @@ def test_the_command_waits_for_a_host_that_has_not_caught_up(monkeypatch: pytest
     assert agent.hosts() == []
     with pytest.raises(Failure, match="has not caught up"):
         agent.hosts()
+
+
+def test_a_mounted_configuration_file_that_was_never_modified_is_not_lost() -> None:
+    path = "/srv/db"
+    project, own = shop(db=bind(path)), claim("a", storage=(path,), used=(path,))
+    paths = PATHS | {path: HostPath(path, PathKind.FILE)}
+    planned = plan("", project, claims=[own], paths=paths, **after("a", project, paths=paths))
+    assert (planned.risks, planned.awaits_agent) == ([], False)

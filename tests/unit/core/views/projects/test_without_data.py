@@ -7,13 +7,14 @@ import pytest
 from core.containers.description import ClaimedService, Sighting
 from core.events import ProjectsDeclared
 from core.health.problems import Problem
+from core.views.projects import without_data
 from tests.unit.core.containers.compose_hosts import ConnectedHost
 from tests.unit.core.views.projects.placed_shop import PLACEMENT, PlacedShop, declaration
 
 
 def claim(host: ConnectedHost, sighting: Sighting, words: str = PLACEMENT, generation: int = 1) -> None:
     config = host.replica.config
-    claimed = ClaimedService("db", config.peer, generation, storage=("shop_data",))
+    claimed = ClaimedService("db", config.peer, generation, storage=(sighting.source,))
     host.happens(ProjectsDeclared((declaration(config.nickname, words, claims=(claimed,)),), (sighting,)))
 
 
@@ -55,3 +56,37 @@ def test_a_running_service_may_empty_a_directory_that_it_shares(path: str, expec
         shop.home.happens(ProjectsDeclared((file,), (Sighting("/spool", has_files, inode=7), Sighting("/other", True))))
     shop.start(shop.home, "db")
     assert shop.verdict()[1] == expected
+
+
+def test_a_directory_that_vanishes_under_a_running_service_is_lost_only_at_its_next_start() -> None:
+    shop = PlacedShop()
+    db, _ = shop.whole()
+    claim(shop.home, Sighting("/db", True, inode=7))
+    claim(shop.home, Sighting("/db", False))
+    assert shop.verdict() == ([], [])
+    shop.remove(db)
+    shop.start(shop.home, "db")
+    assert shop.verdict() == (["db"], [Problem.SERVICE_WITHOUT_DATA])
+
+
+def test_a_container_may_have_restarted_without_its_directory_while_docker_was_not_watched() -> None:
+    shop = PlacedShop()
+    shop.whole()
+    claim(shop.home, Sighting("/db", True, inode=7))
+    shop.declare(shop.home)
+    claim(shop.home, Sighting("/db", False, inode=8))
+    assert shop.verdict() == (["db"], [Problem.SERVICE_WITHOUT_DATA])
+
+
+@pytest.mark.parametrize(
+    ("is_older", "is_replicated", "is_reported"), [(False, False, True), (False, True, False), (True, False, False)]
+)
+def test_a_start_away_from_the_data_is_reported_unless_it_is_replicated_or_cannot_be_accepted(
+    is_older: bool, is_replicated: bool, is_reported: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if is_older:
+        monkeypatch.setattr(without_data, "FIRST_VERSION", (999, 0, 0))
+    shop = PlacedShop()
+    claim(shop.home, Sighting("shop_data", True), "home=db")
+    shop.start(shop.vps, "db", is_replicated=is_replicated)
+    assert (Problem.SERVICE_WITHOUT_DATA in shop.problems()) == is_reported

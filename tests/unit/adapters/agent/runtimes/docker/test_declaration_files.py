@@ -11,7 +11,7 @@ import pytest
 from adapters.agent.runtimes.docker import declaration_files
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.shared.declaration_line import LINE_SIZE_MAX, MARK, encode
-from core.containers.description import Declaration
+from core.containers.description import ClaimedService, Declaration
 from tests.unit.core.views.projects.placed_shop import declaration
 
 SHOP = declaration("h\u00f6me\n\u2028", "home=db vps=web")
@@ -39,8 +39,10 @@ def test_a_declaration_is_read_again_when_its_file_changes(tmp_path: Path) -> No
         '{"host": 1}',
         encode(SHOP)[len(MARK) :].replace("home=db", "\\ud800"),
         " " * LINE_SIZE_MAX,
+        encode(replace(SHOP, claims=(ClaimedService("db", generation=-1),)))[len(MARK) :],
+        encode(replace(SHOP, claims=(ClaimedService("db", generation=2**64),)))[len(MARK) :],
     ],
-    ids=range(6),
+    ids=range(8),
 )
 def test_a_bad_line_costs_only_its_project(tmp_path: Path, line: str) -> None:
     (tmp_path / "blog.yaml").write_text(MARK + line)

@@ -92,3 +92,12 @@ def test_a_directory_with_only_placeholders_and_runtime_files_has_no_data(tmp_pa
     os.mknod(tmp_path / ".s.PGSQL.5432", stat.S_IFSOCK)
     os.mkfifo(tmp_path / "control")
     run(test)
+
+
+def test_a_volume_that_is_gone_after_a_restart_of_docker_was_not_seen_to_be_removed() -> None:
+    watch = StorageWatch()
+    watch.listed([])
+    watch.volume_changed("v", exists=True)
+    watch.listed(None)
+    watch.listed([])
+    assert watch.sightings(["v"]) == (Sighting("v", False),)
