@@ -117,8 +117,16 @@ class ForbiddenTrafficChecks:
         # What a kernel enforces outlasts its agent, and the next agent gets no time in which it may lapse.
         stopped = [host.index for host in hosts if host.replica is None]
         for item in before:
-            if item.sender.host == item.receiver.host and item.sender.host in stopped:
+            if item.sender.host == item.receiver.host and item.sender.host in stopped and not self._is_outdated(item):
                 self._due_us[item] = before[item]
+
+    def _is_outdated(self, item: _Forbidden) -> bool:
+        """Return whether a policy or a label that has arrived since the last check may allow a packet within a host."""
+        expected, host = self._simulation.expected, item.sender.host
+        if expected.writes.at_host[host].policy_added_us >= self._checked_us:
+            return True
+        ends = (item.sender, item.receiver)
+        return any(expected.pods.is_relabelled(host, end.plug.endpoint[0], end.workload.labels) for end in ends)
 
     def _inputs_of(self, host: Host) -> object:
         revision = None if host.replica is None else host.replica.facts.revision

@@ -31,6 +31,11 @@ class ExpectedPods:
         """Return the acknowledged label of a container; empty if none is expected."""
         return self._labels.get((host, container), "")
 
+    def is_relabelled(self, host: int, container: str, labels: tuple[tuple[str, str], ...]) -> bool:
+        """Return whether a container that had these labels has got another since, or may have."""
+        label = self._labels.get((host, container))
+        return label is not None and (label.partition("=")[::2],) != labels
+
     def sure(self, host: int) -> dict[str, str]:
         """Return the acknowledged labels, by container."""
         return {container: label for (at, container), label in self._labels.items() if at == host and label}

@@ -69,6 +69,8 @@ class HostKnowledge:
     """By key, the policies that the API server has sent last; None if it has sent no list."""
     policies_changed_us: int = -1
     """When a policy that it knew was last replaced or removed."""
+    policy_added_us: int = -1
+    """When it last learned of another policy."""
 
 
 class ExpectedWrites:
