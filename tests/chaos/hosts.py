@@ -108,6 +108,12 @@ class Host:
             for group in [path for top in ("", "*/") for path in CONTROL_GROUPS.glob(f"{top}docker/{container.name}")]:
                 eventually(partial(_remove_cgroup, group), f"the removal of {group}")
 
+    def save_docker_stacks(self) -> None:
+        """Save the stacks of Docker's daemon, which show whether it waits for weavenet or for one of its own locks."""
+        script = "kill -USR1 $(cat /run/docker.pid) && sleep 3 && cat /run/docker/goroutine-stacks-*"
+        result = self.machine.try_run("sh", "-c", script)
+        (self.directory / "dockerd-stacks.log").write_text(result.stdout + result.stderr)
+
     def kill_containers(self) -> None:
         """Kill the processes of all containers."""
         names = [path.name for path in self.directory.glob("disk/docker/containers/*")]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -24,10 +25,15 @@ def play(plan: Plan, docker: str, directory: Path) -> None:
     _print(f"features: {','.join(plan.features)}; on the previous release: {plan.previous_host or 'no host'}")
     with boot(docker, directory, plan.features, plan.previous_host) as cluster:
         cluster.launch()
-        run = _Run(cluster, plan)
-        for number, round_ in enumerate(plan.rounds):
-            run.play_round(number, round_)
-        run.remove_containers()
+        try:
+            run = _Run(cluster, plan)
+            for number, round_ in enumerate(plan.rounds):
+                run.play_round(number, round_)
+            run.remove_containers()
+        except subprocess.TimeoutExpired:
+            for host in cluster.hosts.values():
+                host.save_docker_stacks()
+            raise
 
 
 class _Run:
