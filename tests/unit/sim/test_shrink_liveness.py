@@ -27,20 +27,20 @@ class Network:
     def __call__(self, scenario: Scenario, settle_us: int | None) -> str:
         self.deadlines.append(settle_us)
         is_late = len(scenario.steps) >= (self.broken if settle_us is None else self.slow)
-        return f"{self.label}: after {settle_us}" if is_late else ""
+        return f"{self.label}: the hosts differ after {settle_us}" if is_late else ""
 
 
 @pytest.mark.parametrize("label", ["I8", "I49", "I50"])
 def test_only_the_original_and_the_result_wait_for_the_real_deadline(label: str) -> None:
     network = Network(label, broken=2, slow=2)
     small = shrink_failure(SCENARIO, network)
-    assert (len(small.scenario.steps), small.violation) == (2, f"{label}: after None")
+    assert (len(small.scenario.steps), small.violation) == (2, f"{label}: the hosts differ after None")
     assert network.deadlines.count(None) == 2
 
 
 def test_network_that_is_merely_slow_is_not_the_result() -> None:
     small = shrink_failure(SCENARIO, Network("I8", broken=3, slow=1))
-    assert (len(small.scenario.steps), small.violation) == (3, "I8: after None")
+    assert (len(small.scenario.steps), small.violation) == (3, "I8: the hosts differ after None")
 
 
 def test_failure_of_safety_is_shrunk_with_the_real_deadline() -> None:
