@@ -1,4 +1,4 @@
-"""Runs the rules that allow a problem for a limited time, also during faults (invariants I39 to I42).
+"""Runs the rules that allow a problem for a limited time, also during faults (such as invariants I39 to I42).
 
 A rule is a function that describes what is wrong at this moment, and omits what its exemptions cover. A description
 that it repeats without interruption until the rule's deadline is a violation.
@@ -40,6 +40,13 @@ class Conditions:
         """Return whether a host can act, has a working disk and kernel, and is not leaving the network."""
         is_working = self.can_act(host) and self.paths.is_working(host) and self.paths.has_intact_kernel(host)
         return is_working and not self.availability.is_leaving(host)
+
+    def is_calm(self) -> bool:
+        """Return whether no path has a fault, and all running hosts are healthy and have no dead connection."""
+        world, running = self.simulation.world, self.simulation.up()
+        if world.network.has_faults or not all(map(self.is_healthy, running)):
+            return False
+        return all(connection.is_flowing for host in running for connection, _ in host.links.values())
 
     def healthy_hosts(self) -> list[Host]:
         return list(filter(self.is_healthy, self.simulation.world.hosts))

@@ -22,9 +22,9 @@ from sim.faults.turnover import Renumber, Retire
 from sim.simulation import Simulation
 from sim.world.host import Host
 
-FIRST_MS, PAUSE_MS = 40_000, (1_000, 70_000)
+FIRST_MS, PAUSE_MS = 60_000, (1_000, 70_000)
 """When the network has settled, and the interval between two changes from then on."""
-SHORT_RESTORE_PROBABILITY, SHORT_RESTORE_MS = 0.5, (5_000, 8_000)
+SHORT_RESTORE_PROBABILITY, SHORT_RESTORE_MS = 0.7, (12_000, 15_000)
 """Some histories begin with a short restore of the first host, which is over by `FIRST_MS`."""
 ENDING_MS = 140_000
 """The time that is left for the last restart, and for the hosts to reconnect."""

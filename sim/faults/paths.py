@@ -1,4 +1,4 @@
-"""Simulates an operator who changes the options that choose the paths between hosts."""
+"""Simulates an operator who changes the paths between hosts, or the options that choose them."""
 
 from __future__ import annotations
 
@@ -45,6 +45,27 @@ class SetHolePunching(HostAction):
 
     def caption(self, names: tuple[str, ...]) -> str:
         return "set --hole-punching" if self.is_on else "set --unset hole-punching"
+
+
+@dataclass(frozen=True, slots=True)
+class JoinLan(HostAction):
+    """A host behind a NAT is connected to another LAN, as by a cable between two sites. Its connections stay open."""
+
+    lan: str
+    """The `lan` of another host."""
+    tone = ActionCategory.REPAIR
+    phrases = ("a host joins a LAN", "hosts join LANs {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        specs = simulation.scenario.hosts
+        is_at_a_site = specs[self.host].behind_nat and bool(specs[self.host].lan)
+        if not is_at_a_site or not any(spec.lan == self.lan and spec.behind_nat for spec in specs if spec.lan):
+            return False
+        simulation.world.network.lans.join(self.host, self.lan)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return f"join the LAN {self.lan}"
 
 
 def option_changes(context: GeneratorContext) -> Iterator[Action]:

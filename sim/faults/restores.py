@@ -11,7 +11,7 @@ from sim.faults.concurrent_writes import NAMESPACED_SPECS
 from sim.faults.disks import BackUp, RollBack
 from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.faults.links import Heal, Split
-from sim.faults.machines import Start
+from sim.faults.machines import Kill, Start
 
 SERVER = HostIndex(0)
 STALE_PROBABILITY = 0.4
@@ -20,6 +20,7 @@ SPREAD_MS = (1_100, 2_500)
 """Time for a change to reach the other hosts' disks. Meanwhile, the server should not give addresses away."""
 ALONE_MS = (16_000, 18_000)
 """Time until a host that reaches no peer has stopped waiting for one, and saves its changes."""
+RESTART_PROBABILITY = 0.7
 
 
 def restores(context: GeneratorContext) -> Iterator[Action]:
@@ -53,13 +54,15 @@ def _restore(context: GeneratorContext, stale: tuple[HostIndex, ...]) -> Iterato
 def short_restore(context: GeneratorContext) -> Iterator[Action]:
     """Restore the server from a backup that lacks only one change of a policy. It then changes that policy again.
 
-    The server may thereby overwrite every fact whose sequence number it has reused.
+    The server may thereby overwrite every fact whose sequence number it has reused. It may also restart meanwhile.
     """
-    specs = context.entropy.choices(NAMESPACED_SPECS, k=4)
+    specs = context.entropy.sample(NAMESPACED_SPECS, 4)
     first, lost, *later = (policies.ApplyPolicy(SERVER, 1, spec) for spec in specs)
+    restart = [(ALONE_MS, (Kill(SERVER), Start(SERVER)))] * (context.entropy.random() < RESTART_PROBABILITY)
     steps: list[tuple[tuple[int, int], tuple[Action, ...]]] = [
         (SPREAD_MS, (BackUp(SERVER), lost)),
         (SPREAD_MS, (RollBack(SERVER), Split((SERVER,)), Start(SERVER), later[0])),
+        *restart,
         (ALONE_MS, (later[1],)),
         (SPREAD_MS, (Heal(),)),
     ]

@@ -21,7 +21,7 @@ EPHEMERAL_SEEDS = range(6)
 REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
-HOME_SEEDS = range(8)
+HOME_SEEDS = range(20)
 SWARM_SEEDS = (*range(12), 23, 28, 82)
 """The last three seeds renumber a host, stall a disk and replace a host."""
 OPERATORS_SEEDS = range(100)
@@ -143,9 +143,14 @@ def test_every_kind_of_action_is_applied_by_some_seed(
 
 
 def test_every_coverage_mark_is_reached_by_a_seed_or_has_a_dedicated_test(
-    tally: Tally, takeovers: Campaign, clusters: Campaign, turnover: tuple[Campaign, ...]
+    tally: Tally,
+    takeovers: Campaign,
+    clusters: Campaign,
+    homes: Campaign,
+    histories: Campaign,
+    turnover: tuple[Campaign, ...],
 ) -> None:
-    others = (takeovers, clusters, *turnover)
+    others = (takeovers, clusters, homes, histories, *turnover)
     missed = [mark for mark in tally.unmarked if all(mark in other.tally.unmarked for other in others)]
     assert sorted(MARKS & {*RARE, *UNIT}) == sorted({*RARE, *UNIT}), "every targeted mark exists"
     assert [mark for mark in missed if mark not in RARE and mark not in UNIT] == [], "add a scenario to rare.py"
