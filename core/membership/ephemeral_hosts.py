@@ -19,6 +19,7 @@ from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import required_voters
+from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS, removal_caveat
 from core.mesh.connections.reauthentication import JUMP_MS
 from core.mesh.connections.sessions import HEARTBEAT_MS, SILENCE_MS
@@ -41,6 +42,10 @@ class EphemeralHosts(Component):
 
     The lease lasts half of the timeout. The second half allows for clock drift, and for the time that both sides need
     to detect a partition.
+
+    A host gets no lease while it knows of a takeover that names it. The remover may have completed that takeover just
+    before a partition or a crash, so that not even the voters know the result. A remover that sees the host return
+    ends the takeover within `CHECK_MS`, and the takeover of a dead remover ends when that remover is removed.
 
     The monotonic clock stops during a system suspend, so forward jumps of the wall clock also count against the lease.
     A step by NTP looks the same; at worst it delays allocations by a minute.
@@ -97,7 +102,8 @@ class EphemeralHosts(Component):
             self._is_checking = True
             context.timer(TIMER, CHECK_MS)
         if context.config.ephemeral_ms and self._allocator.is_suspended:
-            seen = (context.network.reached, context.in_sync, len(self._mesh.sessions.links), self._allocator.ring)
+            link_count = len(self._mesh.sessions.links)
+            seen = (context.network.reached, context.in_sync, link_count, self._allocator.ring, self._remover())
             if seen != self._seen:
                 self._seen = seen
                 self._renew()
@@ -137,6 +143,7 @@ class EphemeralHosts(Component):
             # The machine was frozen, so its connections prove nothing.
             self._was_cut_off, self._back_since_ms = True, None
         self._checked_ms = now_ms
+        self._allocator.lease_obstacle = ""
         # Connections may only show the state before a suspend, so the lease counts from then.
         self._sleeps = [(woke_ms, ms) for woke_ms, ms in self._sleeps if now_ms - woke_ms < STALE_LINKS_MS]
         lease_ms = context.config.ephemeral_ms // 2 - sum(ms for _, ms in self._sleeps)
@@ -151,6 +158,9 @@ class EphemeralHosts(Component):
             self._had_ranges = context.me in ring.view().shares()
         if self._back_since_ms is None:
             self._back_since_ms = now_ms
+        if remover := self._remover():
+            self._allocator.lease_obstacle = self._unfinished_removal(remover)
+            return
         is_informed = not self._was_cut_off and (self._mesh.gossip.has_caught_up or len(self._members()) == 1)
         if self._allocator.is_suspended and not is_informed and now_ms - self._back_since_ms < REJOIN_MS:
             return
@@ -163,6 +173,26 @@ class EphemeralHosts(Component):
             return
         is_certain = is_connected or now_ms - context.started_ms >= HELD_LINKS_MS
         self._allocator.allow_until(now_ms + (lease_ms if is_certain else min(lease_ms, 2 * CHECK_MS)))
+
+    def _remover(self) -> PeerName | None:
+        """Return a host that is removing this one, as far as this one knows."""
+        context = self._context
+        return min(
+            (taker for taker, record in takeovers(context).items() if context.me in record.targets), default=None
+        )
+
+    def _unfinished_removal(self, remover: PeerName) -> str:
+        """Return the message of a host that waits for the result of its own removal."""
+        context, labels = self._context, PeerLabels(self._context)
+        # The other targets cannot vote, so they must be removed together with the remover.
+        targets = takeovers(context)[remover].targets
+        lost = [peer for peer in self._members() if peer in targets and not context.network.reachable(peer)]
+        gone, name = (remover, *lost), labels.of(remover)
+        return (
+            f"this ephemeral host assigns no new addresses, because {name} has begun to remove it and the result is "
+            f"unknown; start or reconnect {name} or, if it is gone for good, run "
+            f"'weave rmpeer {labels.typed(gone)}'{removal_caveat(context, gone)}"
+        )
 
     def _is_on_main_side(self) -> bool:
         """Return whether no other group of hosts can remove this one.

@@ -6,7 +6,8 @@ from what is on the disks, never from the response:
 
 - The host is impaired: its agent is paused, or its disk or kernel fails.
 - It has no free address or subnet, or no slot yet. Before the first fault, it gets a slot on demand or early.
-- It is ephemeral, and its lease may have expired. It must still restart a container that has only just stopped.
+- It is ephemeral, and its lease may have expired: it was cut off from a permanent host, or a host that is removing it
+  cannot report the result. It must still restart a container that has only just stopped.
 - It is recovering: it has not caught up with a peer since it lost its journal, or since it started and connected.
 - It is leaving: it was removed, reset or shut down, or may be locked out.
 
@@ -20,12 +21,14 @@ from dataclasses import dataclass
 
 from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key, retired_key
-from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord
+from core.facts.stream_positions import last_position
+from core.facts.types import AddressRecord, AttachmentRecord, RetiredRecord, TakeoverRecord
 from core.ipam.address_range import Universe, hosts_of
 from core.ipam.slots import BLOCK_SIZE, HOLDER, SLOT_SIZE, SLOTS_MAX, slot_block
 from core.kernel.plan import EXPOSED
 from core.networks.claims import SUBNET_SIZE, overlaps
-from core.types import Address, Subnet, cidr_of, subnet_of
+from core.replica import Replica
+from core.types import Address, PeerName, Subnet, cidr_of, subnet_of
 from sim import actions
 from sim.action import Action, ActionCategory
 from sim.checks.rings import RingChecks, ring_of
@@ -57,13 +60,20 @@ class _History:
     impaired_until_us: int = -1
     caught_up_life: int = 0
     apart_us: int = 0
-    """When it last lacked a working connection to a permanent host."""
+    """When it last lacked a working connection to a permanent host, or waited for its remover."""
     has_slot: bool = False
 
 
 def spans_of(universe: Universe, subnet: str) -> list[tuple[int, int] | None]:
     """Return where a request needs an address: in its subnet, or else in each part. None is outside the range."""
     return [universe.clip(cidr_of(subnet).subnet)] if subnet else [hosts_of(part) for part in universe.parts]
+
+
+def is_removed(replica: Replica, peer: PeerName) -> bool:
+    """Return whether a replica knows of a peer's removal, and of nothing that the peer has written since."""
+    position = last_position(replica.facts, replica.store, peer)
+    removals = (record for _, key, record in replica.facts.all(RetiredRecord) if key == retired_key(peer))
+    return any(position <= (record.incarnation, record.seq) for record in removals)
 
 
 class AvailabilityChecks:
@@ -143,7 +153,7 @@ class AvailabilityChecks:
 
     def _record(self, host: Host) -> None:
         history, hosts = self._history(host), self._world.hosts
-        if host.replica is None or (host.config.ephemeral_ms and not self._reaches_permanent_hosts(host)):
+        if host.replica is None or (host.config.ephemeral_ms and not self._can_renew_lease(host)):
             history.apart_us = self._world.now_us
         if host.replica is None:
             return
@@ -204,20 +214,36 @@ class AvailabilityChecks:
         since_us = max(self._history(host).apart_us, host.started_us)
         return self._world.now_us - since_us > RENEWED_US and not self._is_recent(host, REPAIR_US, actions.StepClock)
 
-    def _reaches_permanent_hosts(self, host: Host) -> bool:
-        network = self._world.network
+    def _can_renew_lease(self, host: Host) -> bool:
         permanent = [other for other in self._world.hosts if not other.config.ephemeral_ms]
+        if not permanent or host.is_paused or not all(self._is_connected(host, other) for other in permanent):
+            return False
+        return all(self._can_report(remover, [host, *permanent]) for remover in self._removers_of(host))
+
+    def _removers_of(self, host: Host) -> list[PeerName]:
+        """Return the peers that are removing a host and were not removed themselves, as far as that host knows."""
+        if not isinstance(host.replica, Replica):
+            return []
+        removals = host.replica.facts.all(TakeoverRecord)
+        removers = (peer for peer, _, removal in removals if host.config.peer in removal.targets)
+        return [peer for peer in removers if not is_removed(host.replica, peer)]
+
+    def _can_report(self, peer: PeerName, listeners: list[Host]) -> bool:
+        """Return whether a peer can write a fact, and send it to one of these hosts."""
+        writer = next((host for host in self._world.hosts if host.config.peer == peer), None)
+        if writer is None or writer.disk.is_failing:
+            return False
+        return any(self._is_connected(listener, writer) for listener in listeners)
+
+    def _is_connected(self, host: Host, other: Host) -> bool:
+        """Return whether a host has a working connection to another one whose agent is responsive."""
+        network = self._world.network
         return (
-            bool(permanent)
-            and not host.is_paused
-            and all(
-                other.replica is not None
-                and not other.is_paused
-                and network.passes(host.index, other.index)
-                and network.passes(other.index, host.index)
-                and any(connection.beyond(end).host == other.index for connection, end in host.links.values())
-                for other in permanent
-            )
+            other.replica is not None
+            and not other.is_paused
+            and network.passes(host.index, other.index)
+            and network.passes(other.index, host.index)
+            and any(connection.beyond(end).host == other.index for connection, end in host.links.values())
         )
 
     def _is_recent(self, host: Host, within_us: int, *kinds: type[Action]) -> bool:

@@ -8,12 +8,14 @@ from dataclasses import replace
 import pytest
 
 from core.facts.keys import read_retired_key
-from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
+from core.facts.types import EphemeralRecord, FenceRecord, RetiredRecord, RingClaim, TakeoverRecord
 from core.ipam.ring import owned_ranges
 from sim.actions import (
     AllocateAddresses,
     ConnectTo,
     CutPower,
+    FillDisk,
+    FreeDiskSpace,
     Heal,
     HostIndex,
     Kill,
@@ -272,3 +274,82 @@ def test_removed_hosts_that_boot_together_behind_a_partition_do_not_vouch_for_ea
     network.run.world.hosts[H2].config = replace(network.run.world.hosts[H2].config, targets=("10.0.0.2",))
     network.do(Split((H0,)), Start(H1), Start(H2), AllocateAddresses(H1, ("web",)), then_s=120)
     assert not network.address(H1, "web")
+
+
+def with_vote_against_last_host(kinds: str) -> Network:
+    """Return a network at the moment when h0 is removing the last host, and h1 has voted, but h0 has not heard so."""
+    network, target = with_containers(kinds), HostIndex(len(kinds) - 1)
+    network.do(CutPower(target), then_s=TIMEOUT_S)
+    while not network.replica(H1).facts.has(FenceRecord):
+        network.wait(0.001)
+    return network
+
+
+def test_host_whose_removal_has_completed_behind_a_partition_allocates_only_when_it_has_learned_so() -> None:
+    network = with_vote_against_last_host("ppe")
+    while not network.replica(H0).facts.has(RetiredRecord):
+        network.wait(0.001)
+    network.do(Split((H0,)), Start(H2), AllocateAddresses(H2, ("web",)), then_s=TIMEOUT_S)
+    assert "h2" not in network.owners(H0)
+    assert "h2" in network.owners(H1)
+    assert not network.address(H2, "web")
+    network.do(Heal(), then_s=NOTICE_S)
+    assert network.address(H2, "web")
+
+
+def test_host_whose_remover_is_gone_allocates_after_the_advised_command() -> None:
+    network = with_vote_against_last_host("ppe")
+    network.do(CutPower(H0), Start(H2), AllocateAddresses(H2, ("web",)), then_s=2 * NOTICE_S)
+    (warning,) = (line for line in network.shows(H2, "warnings") if "h0 has begun to remove it" in line)
+    assert "run 'weave rmpeer h0'" in warning
+    assert warning in network.shows(H2, "pending")[0]
+    network.do(RemovePeers(H2, (H0,), force=False))
+    assert network.address(H2, "web")
+
+
+def test_host_whose_ephemeral_remover_is_gone_allocates_after_the_timeout_of_that_remover() -> None:
+    network = with_vote_against_last_host("eee")
+    network.do(CutPower(H0), Start(H2), AllocateAddresses(H2, ("web",)), then_s=TIMEOUT_S)
+    assert not network.address(H2, "web")
+    network.wait(2 * NOTICE_S)
+    assert network.address(H2, "web")
+
+
+def test_host_that_returns_while_it_is_being_removed_soon_allocates_again() -> None:
+    network = with_containers("pee")
+    network.do(CutPower(H1), then_s=200)
+    network.do(CutPower(H2), then_s=200)
+    ((_, _, removal),) = network.replica(H0).facts.all(TakeoverRecord)
+    assert network.run.world.hosts[H2].config.peer in removal.targets
+    network.do(Start(H2), AllocateAddresses(H2, ("web",)), then_s=12)
+    assert network.address(H2, "web")
+
+
+def test_host_whose_remover_has_a_full_disk_allocates_when_that_disk_has_space_again() -> None:
+    network = with_vote_against_last_host("ppe")
+    network.do(FillDisk(H0), Start(H2), AllocateAddresses(H2, ("web",)), then_s=2 * NOTICE_S)
+    assert not network.address(H2, "web")
+    network.do(FreeDiskSpace(H0), then_s=NOTICE_S)
+    assert network.address(H2, "web")
+
+
+def test_host_may_wait_for_an_ephemeral_remover_although_it_reaches_all_permanent_hosts() -> None:
+    network = with_containers("pee")
+    network.do(CutPower(H2), then_s=TIMEOUT_S - 50)
+    # The restart resets the timeout on h0, so h1 becomes the remover.
+    network.do(Kill(H0), Start(H0))
+    while not network.replica(H0).facts.has(FenceRecord):
+        network.wait(0.001)
+    network.do(CutPower(H1), Start(H2), AllocateAddresses(H2, ("web",)), then_s=TIMEOUT_S)
+    assert not network.address(H2, "web")
+    network.wait(2 * NOTICE_S)
+    assert network.address(H2, "web")
+
+
+def test_request_may_keep_waiting_if_a_permanent_remover_stays_down() -> None:
+    network = with_vote_against_last_host("ppe")
+    network.do(CutPower(H0), Start(H2), AllocateAddresses(H2, ("web",)), then_s=NOTICE_S)
+    run = network.run
+    run.scenario = run.simulation.scenario = replace(run.scenario, core=(H1, H2), until_ms=run.world.now_us // 1000)
+    assert not run.play().violation
+    assert not network.address(H2, "web")
