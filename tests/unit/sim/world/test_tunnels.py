@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.events import PathDown, PathUp
+from core.events import KernelChanged, PathDown, PathUp
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
@@ -22,6 +22,8 @@ from core.kernel.objects import (
     Tunnel,
     VxlanPort,
 )
+from core.kernel.scope import HOST_SCOPE
+from core.mesh.transports.transport_selection import PROBER
 from core.replica import Replica
 from sim.actions import (
     Attach,
@@ -206,6 +208,20 @@ def test_sleeve_process_is_restarted_after_it_exits() -> None:
     network.wait(5_000)
     assert transports(network) == [SLEEVE, SLEEVE]
     assert problems(network) == []
+
+
+@pytest.mark.parametrize("is_mute", [False, True])
+def test_exit_of_the_sleeve_process_is_reported_for_each_tunnel_and_then_as_a_kernel_change(*, is_mute: bool) -> None:
+    network = connected_network(THREE)
+    host = network.world.hosts[A]
+    host.netlink.is_mute = is_mute
+    reports = [PathDown(tunnel.session, PROBER, "the sleeve's process died") for tunnel in host.kernel.tunnels()]
+    network.clear_history()
+    network.perform(KillSleeve(A))
+    network.wait(100)
+    events = [event for event in network.events(A, object) if isinstance(event, PathDown | KernelChanged)]
+    assert len(reports) == 2
+    assert events[:3] == [*reports, KernelChanged(HOST_SCOPE)]
 
 
 def test_fastdp_keeps_forwarding_while_an_agent_is_down() -> None:
