@@ -19,6 +19,8 @@ NO_MACHINE = [
 ALL_IPV4 = [ip_address(f"{first}.{second}.0.1") for first in range(256) for second in (0, 128)]
 """One address of each /9, which is the smallest block below."""
 ALL_IPV6 = [ip_address(f"{first:02x}00::1") for first in (*range(0x20, 0x40), 0xFC, 0xFD)]
+SMALL_RANGE = ip_network("198.18.0.0/27")
+small_blocks = st.sampled_from([part for prefix in range(27, 33) for part in SMALL_RANGE.subnets(new_prefix=prefix)])
 
 
 def blocks(zero: str, bits: int, prefix_max: int) -> st.SearchStrategy[list]:
@@ -31,12 +33,21 @@ def blocks(zero: str, bits: int, prefix_max: int) -> st.SearchStrategy[list]:
 def check(networks: list, every: list, *, is_ipv4: bool) -> None:
     rules = [Rule(Action.ACCEPT, (Block(subnet_of(str(network)), ()),), ()) for network in networks]
     samples = [ip_address(address_text(it)) for it in outside_addresses(CONFIG, rules, (), is_ipv4=is_ipv4)]
-
-    def sides(addresses: list) -> set[tuple[bool, ...]]:
-        return {tuple(address in network for network in networks) for address in addresses}
-
     assert not any(sample in part for sample in samples for part in NO_MACHINE)
-    assert sides(samples) >= sides([address for address in every if not any(address in part for part in NO_MACHINE)])
+    machines = [address for address in every if not any(address in part for part in NO_MACHINE)]
+    assert sides(samples, networks) >= sides(machines, networks)
+
+
+def sides(addresses: list, networks: list) -> set[tuple[bool, ...]]:
+    return {tuple(address in network for network in networks) for address in addresses}
+
+
+def small_range_samples(excepts: list, own_subnets: list) -> list:
+    """Return the samples for a rule that allows `SMALL_RANGE` with some exceptions."""
+    block = Block(subnet_of(str(SMALL_RANGE)), tuple(subnet_of(str(part)) for part in excepts))
+    but = [subnet_of(str(part)) for part in own_subnets]
+    samples = outside_addresses(CONFIG, [Rule(Action.ACCEPT, (block,), ())], but)
+    return [ip_address(address_text(sample)) for sample in samples]
 
 
 @given(blocks("0.0.0.0", 32, 9))
@@ -47,3 +58,22 @@ def test_ipv4_samples_stand_for_all_machines(networks: list) -> None:
 @given(blocks("::", 128, 8))
 def test_ipv6_samples_stand_for_all_machines(networks: list) -> None:
     check(networks, ALL_IPV6, is_ipv4=False)
+
+
+@given(st.lists(small_blocks, max_size=4), st.lists(small_blocks, max_size=3))
+def test_samples_stand_for_each_address_outside_a_containers_subnets(excepts: list, own_subnets: list) -> None:
+    samples = small_range_samples(excepts, own_subnets)
+    machines = [address for address in SMALL_RANGE if not any(address in part for part in own_subnets)]
+    networks = [SMALL_RANGE, *excepts]
+    assert not any(sample in part for sample in samples for part in own_subnets)
+    assert sides(samples, networks) >= sides(machines, networks)
+
+
+@given(st.lists(small_blocks, max_size=4))
+def test_samples_stand_for_the_other_addresses_if_one_is_the_hosts(excepts: list) -> None:
+    """The report drops the sample that is the address of a published port's own host."""
+    samples, networks = small_range_samples(excepts, []), [SMALL_RANGE, *excepts]
+    for host in samples:
+        remaining = [sample for sample in samples if sample != host]
+        machines = [address for address in SMALL_RANGE if address != host]
+        assert sides(remaining, networks) >= sides(machines, networks)
