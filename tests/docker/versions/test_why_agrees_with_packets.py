@@ -45,6 +45,7 @@ KINDS = (
     "internet",
     "shared",
     "nested",
+    "overlapping",
 )
 
 
@@ -128,6 +129,14 @@ def test_without_policies_why_knows_what_docker_connects(lab: PolicyLab, without
         if has_server and connection not in working and answer.startswith("allowed"):
             wrong.append(f"{connection.kind} cannot work, but:\n{answer}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_overlapping_subnets_connect_only_if_each_contains_the_other_address(without_policies: claims.Arrivals) -> None:
+    """The rounds omit what fails without policies, so they would not notice if these connections never worked."""
+    results = {(connection.kind, works) for connection, works in without_policies.items()}
+    assert ("overlapping", True) in results
+    assert ("overlapping", False) not in results
+    assert ("isolated", True) not in results
 
 
 def test_project_is_closed_and_partly_opened_again(rounds: Rounds) -> None:

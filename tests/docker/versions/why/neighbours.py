@@ -1,4 +1,4 @@
-"""A second project with two replicas behind the proxy of a third, and containers in a nested subnet."""
+"""A second project with two replicas behind the proxy of a third, and containers in overlapping subnets."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from tests.support.docker_host import eventually
 
 BLOG, PROXY = "blog", "edge-traefik-1"
 NESTED_SUBNET, NESTED = "10.47.1.0/24", {"inner1": "10.47.1.7", "inner2": "10.47.1.8"}
+OVERLAPPING = {"wide": "10.47.1.129/12", "narrow": "10.47.1.130/25"}
+"""Both addresses lie in `NESTED_SUBNET`, but only the first subnet contains the addresses of `NESTED`."""
 PROXY_PORT, NESTED_EXPORT = 8201, 8202
 
 
@@ -54,6 +56,22 @@ def in_nested_subnet(lab: PolicyLab, outer: Client) -> Iterator[Connection]:
     yield from _among("nested", addresses)
     yield from (Connection("isolated", outer, address, PORT) for address in NESTED.values())
     yield Connection("export", external_client(lab), HOSTS[0], NESTED_EXPORT, reported_as="the export nested to inner2")
+    yield from _with_other_prefixes(lab, addresses)
+
+
+def _with_other_prefixes(lab: PolicyLab, nested: dict[Client, str]) -> Iterator[Connection]:
+    """Start the containers of `OVERLAPPING`. Yield their connections to each other, and to the nested subnet."""
+    addresses = {}
+    for host, app, (name, cidr) in zip(lab.hosts, "ba", OVERLAPPING.items(), strict=True):
+        namespace = lab.run(host, name, f"-eWEAVE_CIDR=ip:{cidr}", *labels(app), is_proxied=True)
+        addresses[Client(name, namespace)] = cidr.partition("/")[0]
+    wide, narrow = addresses
+    eventually(lambda: lab.reaches(wide.namespace, addresses[narrow], PORT))
+    yield from _among("overlapping", addresses)
+    for inner, address in nested.items():
+        yield from _among("overlapping", {wide: addresses[wide], inner: address})
+        yield Connection("isolated", inner, addresses[narrow], PORT)
+        yield Connection("isolated", narrow, address, PORT)
 
 
 def _among(kind: str, addresses: dict[Client, str]) -> Iterator[Connection]:
