@@ -10,6 +10,9 @@ from core.facts.types import AttachmentRecord, InventoryRecord, PeerRecord, put
 from tests.unit.core.golden.record import CONTAINER
 from tests.unit.core.policy.policy_host import OTHER, WEB_FROM_API, PolicyHost
 
+PREFIXES = {"": "10.32.0", "front": "10.32.0", "back": "10.32.1"}
+"""The subnet of each network."""
+
 
 def test_policy_explain_reports_the_verdict_and_the_deciding_rule():
     host = PolicyHost()
@@ -39,7 +42,7 @@ def host_with(**networks_by_name: tuple[str, ...]) -> PolicyHost:
     for name, networks in networks_by_name.items():
         holders = tuple(f"endpoint-{name}-{network}" for network in networks)
         for holder, network in zip(holders, networks, strict=True):
-            cidrs = (f"10.32.0.{100 + len(changes)}/24",)
+            cidrs = (f"{PREFIXES[network]}.{100 + len(changes)}/24",)
             record = AttachmentRecord("02:00:00:00:00:aa", cidrs, "/n", False, "attach", 0, network=network)
             changes.append(put(attachment_key(holder, "ethwe"), record))
         changes.append(put(container_key(f"id-{name}"), replace(CONTAINER, name=name, holders=holders)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from core.containers.description import PAUSED
 from core.views.why.connection import explain_connection
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.policy_report.shop import Shop, block, changes, protecting, service
@@ -28,3 +29,31 @@ def test_policy_lists_only_the_clients_on_a_network_of_its_containers(client: st
     shop.apply(protecting("db", {"from": [service(client)]}, egress=[{"to": [service(client)]}]))
     (listed,) = shop.snapshot().status.policy.policies
     assert (bool(listed.receives_from), bool(listed.sends_to)) == (is_listed, is_listed)
+
+
+@pytest.mark.parametrize(("outer", "verdict"), [("10.48.8.129", "allowed"), ("10.48.9.129", "unreachable")])
+def test_the_names_of_networks_do_not_isolate_overlapping_subnets(outer: str, verdict: str) -> None:
+    shop = Shop()
+    shop.vps.attach("outer", addresses=(f"{outer}/16",))
+    assert shop.db.addresses == {"shop_default": "10.48.8.2"}
+    assert explain_connection(shop.snapshot(), outer, "10.48.8.2", "5432").text.startswith(verdict)
+
+
+def test_a_client_connects_from_the_address_that_subnet_isolation_accepts() -> None:
+    shop = Shop()
+    shop.vps.attach("inner", addresses=("10.40.1.7/24",))
+    shop.vps.attach("both", addresses=("10.40.0.129/12", "10.40.1.9/24"))
+    spec = {"podSelector": {}, "ingress": [{"from": [block("0.0.0.0/0", "10.40.1.9/32")]}]}
+    document = policy("not-both", spec)
+    cuts, _ = changes(shop.report(document))
+    assert any("both to inner" in line for line in cuts)
+    shop.apply(document)
+    assert explain_connection(shop.snapshot(), "both", "10.40.1.7", "80").text.startswith("denied")
+
+
+def test_the_report_lists_a_cut_that_takes_effect_when_a_container_is_unpaused() -> None:
+    shop = Shop()
+    shop.db.change(state=PAUSED)
+    assert explain_connection(shop.snapshot(), "shop-web-1", "shop-db-1", "5432").text.startswith("unreachable")
+    cuts, _ = changes(shop.report(protecting("db")))
+    assert any(line.startswith("web to db") for line in cuts)
