@@ -11,7 +11,7 @@ from dataclasses import replace
 from core.context import Context
 from core.policy.equivalence_classes import WorkloadId
 from core.policy.status import OnePolicy, PolicyStatus
-from core.views.why.known_containers import KnownContainer, Neighbourhood, known_containers
+from core.views.paths.known_containers import KnownContainer, Neighbourhood, known_containers
 
 
 def within_networks(status: PolicyStatus, context: Context) -> PolicyStatus:

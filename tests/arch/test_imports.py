@@ -59,8 +59,8 @@ def test_source_tree_follows_the_import_and_determinism_rules() -> None:
         ("core/views/policy_report/x.py", "from core.policy.explain import Port, policy_verdict"),
         ("core/views/policy_report/x.py", "from core.policy import explain"),
         ("core/views/why/dependencies.py", "from core.policy.explain import own_verdict"),
-        ("core/views/why/dependencies.py", "from core.views.why.obstacles import first_obstacle"),
-        ("core/views/why/connection.py", "import core.views.why.host_ports"),
+        ("core/views/why/dependencies.py", "from core.views.paths.obstacles import first_obstacle"),
+        ("core/views/why/connection.py", "import core.views.paths.host_ports"),
     ],
 )
 def test_import_that_violates_the_layering_is_reported(path: str, source: str) -> None:

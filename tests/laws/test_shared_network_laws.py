@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, put
 from core.types import Instant
-from core.views.why.known_containers import Neighbourhood
-from core.views.why.paths import Paths
+from core.views.paths.known_containers import Neighbourhood
+from core.views.paths.paths import Paths
 from tests.unit.core.policy.policy_host import OTHER, PolicyHost
 
 interfaces = st.builds(lambda host, prefix: f"10.40.1.{host}/{prefix}", st.integers(1, 30), st.integers(27, 30))

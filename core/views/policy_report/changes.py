@@ -8,7 +8,7 @@ from enum import Enum, auto
 
 from core.ordered_set import OrderedSet
 from core.policy.explain import Port
-from core.views.why.known_containers import KnownContainer
+from core.views.paths.known_containers import KnownContainer
 
 Probe = tuple[int, Port]
 """The number of a path, and a port."""

@@ -9,13 +9,13 @@ from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.types import PeerName
+from core.views.paths.known_containers import KnownContainer, known_containers
 from core.views.problem_list import all_problems
 from core.views.projects.types import Cause, ComposeProject, Projects
 from core.views.projects.view import problems_by_project, project_view
 from core.views.why.dependencies import Dependencies, check_dependencies
 from core.views.why.docker_containers import shown_state
 from core.views.why.evidence import Evidence, Step
-from core.views.why.known_containers import KnownContainer, known_containers
 
 ONLY_ORDER = "If 'depends_on' only orders their start, nothing is wrong"
 OF_A_CONTAINER = (Problem.CONTAINER_CRASH_LOOP, Problem.CONTAINER_UNHEALTHY)

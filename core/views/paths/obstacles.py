@@ -20,7 +20,7 @@ from core.policy.explain import AmbiguousTarget
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, Cidr, PeerName, Subnet, address_text, is_v4
 from core.views.containers import COMPLETED, NOT_ADMITTED, RESTARTING, REVOKED, UNREACHABLE, container_state
-from core.views.why.known_containers import KnownContainer, are_neighbours
+from core.views.paths.known_containers import KnownContainer, are_neighbours
 
 NOT_RUNNING = {
     STOPPED: ("is stopped", "see 'docker logs {name}', and run 'docker start {name}'"),

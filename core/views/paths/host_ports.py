@@ -27,10 +27,10 @@ from core.services.registry import IMPORT, targets_of
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, PeerName, address_of, address_text, is_v4
+from core.views.paths.interface_checks import InterfaceChecks
+from core.views.paths.known_containers import KnownContainer
+from core.views.paths.verdict import Verdict, note
 from core.views.snapshot import Snapshot
-from core.views.why.interface_checks import InterfaceChecks
-from core.views.why.known_containers import KnownContainer
-from core.views.why.verdict import Verdict, note
 
 USUAL_BRIDGE_ADDRESS = address_of("172.18.0.2")
 """Stands for a container's address on Docker's gateway bridge, which its description lacks."""

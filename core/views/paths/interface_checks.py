@@ -1,6 +1,6 @@
 """Evaluates the policies at one interface of a container, given the addresses that a packet has there.
 
-`core.views.why.policy_checks` finds the interfaces that a connection passes, and what NAT does to it in between.
+`core.views.paths.policy_checks` finds the interfaces that a connection passes, and what NAT does to it in between.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from core.policy.explain import Port, external_verdict, own_verdict
 from core.policy.external_egress import internal_ranges
 from core.policy.samples import block_edges, outside_addresses, rules_for
 from core.types import Address, PeerName, Subnet, address_text
+from core.views.paths.known_containers import KnownContainer
+from core.views.paths.verdict import Outcome, Verdict, note
 from core.views.snapshot import Snapshot
-from core.views.why.known_containers import KnownContainer
-from core.views.why.verdict import Outcome, Verdict, note
 
 PROXY_NOTE = "Docker's userland proxy hides this client, so it counts as 127.0.0.1"
 SUBNET_PARTS_MAX = 16

@@ -13,7 +13,7 @@ places:
     the address from which a host forwards a client       `core.services.return_paths.masqueraded_as`
     the policies at one interface                         `InterfaceChecks`
     the addresses and ports that represent all others     `core.policy.samples`
-    the connections that a project needs                  `dependencies`
+    the connections that a project needs                  `core.views.why.dependencies`
 
 If a verdict comes to depend on a further property of a container, add it to `core.views.policy_report.groups`.
 
@@ -46,12 +46,12 @@ from core.policy.model import Rule
 from core.policy.samples import port_ranges, rules_for
 from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
 from core.views.containers import host_states, routed_states
+from core.views.paths.host_ports import HostIndex, HostPorts
+from core.views.paths.known_containers import KnownContainer, known_containers
+from core.views.paths.obstacles import Obstacle, Path, first_obstacle
+from core.views.paths.policy_checks import PolicyChecks
+from core.views.paths.verdict import Outcome, Verdict
 from core.views.snapshot import Snapshot
-from core.views.why.host_ports import HostIndex, HostPorts
-from core.views.why.known_containers import KnownContainer, known_containers
-from core.views.why.obstacles import Obstacle, Path, first_obstacle
-from core.views.why.policy_checks import PolicyChecks
-from core.views.why.verdict import Outcome, Verdict
 
 
 class Judgement(NamedTuple):

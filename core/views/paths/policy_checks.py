@@ -15,12 +15,12 @@ from core.policy.bypass import OVERLAY_ROUTES, network_towards
 from core.policy.coverage import PROXY_ADDRESS
 from core.policy.explain import Port, policy_verdict
 from core.types import Address, address_of, cidr_of, subnet_of
+from core.views.paths.host_ports import HostIndex, HostPorts
+from core.views.paths.interface_checks import InterfaceChecks, route_text, to_itself
+from core.views.paths.known_containers import KnownContainer
+from core.views.paths.obstacles import Path, off_overlay
+from core.views.paths.verdict import Outcome, Verdict, note
 from core.views.snapshot import Snapshot
-from core.views.why.host_ports import HostIndex, HostPorts
-from core.views.why.interface_checks import InterfaceChecks, route_text, to_itself
-from core.views.why.known_containers import KnownContainer
-from core.views.why.obstacles import Path, off_overlay
-from core.views.why.verdict import Outcome, Verdict, note
 
 MULTICAST = (subnet_of("224.0.0.0/4"), subnet_of("ff00::/8"))
 
