@@ -18,7 +18,7 @@ def within_networks(status: PolicyStatus, context: Context) -> PolicyStatus:
     """Return the status without the sources and destinations that `weave why` calls unreachable. O(containers)."""
     if not any(policy.receives_from or policy.sends_to for policy in status.policies):
         return status
-    containers = {
+    containers: dict[WorkloadId, KnownContainer] = {
         (container.peer, identity): container
         for container in known_containers(context)
         for identity in container.identities
