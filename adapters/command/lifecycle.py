@@ -111,8 +111,7 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
-    from adapters.command import reset_preview
-    from adapters.command.compose.stranded_projects import leave_scripts
+    from adapters.command import reset_preview, tool_hooks
     from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
     from adapters.command.reset_warnings import reset_warnings
@@ -144,7 +143,7 @@ def reset(args: list[str]) -> int:
         request_or_fail("DELETE", "/peer")
     print_stderr(warnings)
     try:
-        leave_scripts()
+        tool_hooks.before_reset()
         if pid is None:
             _warn_of_attached(agent_process.last_options(runtime))
         elif (plugin := settings.of(PluginOptions)) is not None:

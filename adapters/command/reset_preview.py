@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import sys
 
-from adapters.command import docker_release, previews
-from adapters.command.compose import stranded_projects
+from adapters.command import docker_release, previews, tool_hooks
 from adapters.shared.command_line import show
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
@@ -35,4 +34,4 @@ def show_before_change(settings: Settings, *, is_running: bool) -> bool:
 def _local_part(settings: Settings) -> str:
     plugin = settings.of(PluginOptions)
     networks = "" if plugin is None else docker_release.preview(plugin)
-    return f"On this host:\n{stranded_projects.preview()}{networks}{ALWAYS}"
+    return f"On this host:\n{tool_hooks.preview_reset()}{networks}{ALWAYS}"

@@ -10,8 +10,7 @@ import os
 import sys
 from collections.abc import Mapping
 
-from adapters.command import docker_queries
-from adapters.command.compose import host_directory
+from adapters.command import docker_queries, tool_hooks
 from adapters.command.launch import container, daemon, docker_tls, running_agent, systemd, token
 from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save, unused_password_warning
 from adapters.shared import agent_process, etc_default_weave, host_keys, systemd_unit
@@ -70,7 +69,7 @@ def launch(args: list[str], secret: str, invitation: Invitation | None = None) -
     join_token = token.token_for(settings, plan.token_password) if plan.token_password else ""
     save(plan, join_token)
     if (plugin := settings.of(PluginOptions)) is not None:
-        host_directory.prepare(plugin.docker)
+        tool_hooks.prepare_for_plugin(plugin.docker)
     for warning in dropped_warnings(plan.previous.config.launch, plan.launch, args, env):
         warn(warning)
     if (discovery := settings.of(DiscoveryOptions)) is not None:

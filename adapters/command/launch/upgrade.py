@@ -13,8 +13,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from adapters.command import tool_hooks
 from adapters.command.common import control_socket
-from adapters.command.compose import host_directory
 from adapters.command.launch import container, daemon, running_agent, systemd
 from adapters.command.launch.plan import split_defaults, unused_password_warning
 from adapters.shared import agent_process, etc_default_weave, systemd_unit
@@ -85,7 +85,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     settings = last_settings()
     data = settings.data
     if (plugin := settings.of(PluginOptions)) is not None:
-        host_directory.prepare(plugin.docker)
+        tool_hooks.prepare_for_plugin(plugin.docker)
     saved = running_agent.current_config(runtime, data, pid)
     key, is_verified = key_of_successor(secret, Stored(data, saved), before, pid)
     running_agent.save(data, saved)
