@@ -17,8 +17,8 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from bench.networks import Network, _native, compile_c, network_of, sh
 
 ROUNDS = 15

@@ -22,8 +22,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from adapters.agent.runtimes.cni.install import BINARY_DIRECTORY, PLUGIN
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from bench.size import sized
 from core.attach.gratuitous_arp import BACKOFF_MS
 

@@ -17,8 +17,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from bench.size import sized
 
 HOSTS, SECONDS = sized((5, 20.0), smallest=(2, 2.0))

@@ -16,9 +16,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from bench.encrypted_peers import docker_overlay, in_batches, like_a_docker_host, wireguard
 from bench.figures import inside
 from bench.networks import PASSWORD, Network, lab_of, network_of, sh

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from bench.networks import PASSWORD, READY_S, Network, lab_of, network_of, sh
 from bench.peers import between_hosts, configure_wireguard, underlay_hosts, wait_until_connected
 

@@ -17,8 +17,8 @@ import sys
 import time
 from collections.abc import Callable
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from bench.idle import QUIET_S, SECONDS, processes, processor_ns, sent_bytes
 from bench.switched_hosts import WAIT_MAX_S, lab_text, seconds_until
 from core.mesh.connections.direct_paths import BUSY_MS

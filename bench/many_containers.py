@@ -23,9 +23,9 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab, peer_name
 from bench.idle import processor_ns
 from bench.made_up_network import LINK, MadeUpNetwork, Neighbour
 from core.defaults import DNS_SERVER

@@ -25,10 +25,10 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 
 PREFIX = f"wnb{os.getpid()}-"
 MTU = 1376

@@ -11,7 +11,7 @@ from __future__ import annotations
 import statistics
 import time
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from bench.figures import tcp_figures
 from bench.networks import network_of, sh
 from bench.size import sized

@@ -22,9 +22,9 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from bench.balancing import balancing_figures
 from bench.cni import cni_figures
 from bench.compose_transfer import transfer_figures

@@ -16,9 +16,9 @@ import sys
 import tempfile
 import time
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from bench.idle import processor_ns
 from bench.resident_pages import distinct_mib
 from bench.size import sized

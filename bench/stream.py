@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab.hosts import Lab, peer_name
 from bench.figures import cpu_seconds, inside, round_trip
 from bench.networks import LAUNCH, NO_UDP, Network, compile_c, sh, userspace_network
 from bench.size import sized

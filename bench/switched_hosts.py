@@ -19,9 +19,9 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 
-from adapters.command.lab import kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab import kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab, peer_name
 from datapath.netns import run_in
 
 FIRST_ADDRESS = "198.19.0.1"

@@ -21,10 +21,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import FrameType
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import LabError, load
-from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_process import running_pid
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import LabError, load
+from adapters.tools.lab.hosts import Lab
 from tests.support import probe
 
 LAB_FILE = Path(__file__).resolve().parent.parent / "docs" / "tutorial" / "demo.toml"

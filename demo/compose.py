@@ -17,9 +17,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from adapters.command.compose.engine import Compose
-from adapters.command.lab import kernel as lab_kernel
 from adapters.shared.command_line import Failure
+from adapters.tools.compose.engine import Compose
+from adapters.tools.lab import kernel as lab_kernel
 from demo.checks import title
 from tests.support import debian_root
 from tests.support.busybox import IMAGE, busybox_image

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
-from adapters.command.lab.file import LabError, load, renamed
-from adapters.command.lab.forward import forward
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import LabError, load, renamed
+from adapters.tools.lab.forward import forward
+from adapters.tools.lab.hosts import Lab
 from demo.checks import LAB_FILE, agent_of
 
 WEB_UI_PORT = 6784

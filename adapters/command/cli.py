@@ -118,7 +118,7 @@ def _hint_at_interrupted_import() -> None:
     # Reading the state takes slow imports.
     if not os.path.exists(runtime_directory() / "import.lock") and not os.path.exists(f"{DATA_DIRECTORY}/weave-net"):
         return
-    from adapters.command.migration import state
+    from adapters.tools.migration import state
 
     if state.is_interrupted():
         print_stderr("The migration of this host from Weave Net was interrupted; run 'weave import' to complete it.")

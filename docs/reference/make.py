@@ -201,8 +201,8 @@ def cli() -> str:
 def _section(verb: str) -> str:
     """Return a command's section of `cli.md`."""
     from adapters.command.help import description_of, options_of, synopsis_of
-    from adapters.command.lab.command import help_text as lab_help_text
     from adapters.command.table import COMMANDS
+    from adapters.tools.lab.command import help_text as lab_help_text
     from sim.cli import help_text as sim_help_text
 
     description = re.sub(r"(?<!\w)'([^']+)'|(<\w+>)", lambda match: f"`{match[1] or match[2]}`", description_of(verb))

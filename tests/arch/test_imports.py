@@ -83,15 +83,15 @@ def test_import_that_violates_the_layering_is_reported(path: str, source: str) -
         ("adapters/agent/x.py", "from adapters.agent import main\nfrom adapters.shared.log import Log"),
         (
             "adapters/command/cli.py",
-            "import argparse\ndef f():\n    import sim.command\n    import adapters.command.lab.command",
+            "import argparse\ndef f():\n    import sim.command\n    import adapters.tools.lab.command",
         ),
-        ("adapters/command/lab/command.py", "import subprocess\nfrom adapters.command.lab.file import Lab"),
+        ("adapters/tools/lab/command.py", "import subprocess\nfrom adapters.tools.lab.file import Lab"),
         ("adapters/tools/compose/x.py", "from adapters.command.arguments import Arguments"),
         ("adapters/command/tool_hooks.py", "def f():\n    from adapters.tools.compose import host_directory"),
         ("sim/x.py", "import random\nfrom core.types import Cidr\nrandom.Random(1).random()"),
         ("sim/explore/dask_cluster.py", "def f():\n    from distributed import Client"),
         ("tests/x.py", "import hypothesis, sim, datapath, adapters"),
-        ("bench/x.py", "import adapters.command.lab.command, sim.world.world, time"),
+        ("bench/x.py", "import adapters.tools.lab.command, sim.world.world, time"),
     ],
 )
 def test_import_that_follows_the_layering_is_accepted(path: str, source: str) -> None:

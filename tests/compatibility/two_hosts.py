@@ -12,8 +12,8 @@ import sys
 import time
 from pathlib import Path
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.bpf.verifier_steps import verifier_steps
 from tests.support.labs import consensus, lab_file
 

@@ -16,8 +16,8 @@ from typing import Protocol
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_client import RouteNotFound, send_request
+from adapters.tools.lab.hosts import Lab
 from core.kernel.ifnames_and_macs import host_ifname
 from tests.support.waiting import eventually_equal
 

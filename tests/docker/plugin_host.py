@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
-from adapters.command.lab.kernel import directory
+from adapters.tools.lab.hosts import Lab
+from adapters.tools.lab.kernel import directory
 from tests.support.docker_daemon import Docker
 from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S

@@ -16,7 +16,7 @@ import tarfile
 from http.client import HTTPResponse
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.docker_daemon import NAME, Docker
 from tests.support.labs import consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S

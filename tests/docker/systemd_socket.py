@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 
 FIRST_FD = 3
 STARTED = "the stand-in starts the daemon"

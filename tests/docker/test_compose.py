@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.docker.orphans import CheckedHost, orphans
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.support import debian_root, other_docker

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.subcommands.docker_containers import SHIM_KEPT
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.docker.image_world import agent_image
 from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import NAME, Docker

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.systemd_socket import socket_activated

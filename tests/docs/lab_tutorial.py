@@ -6,7 +6,7 @@ import json
 import os
 import re
 
-from adapters.command.lab.file import parse
+from adapters.tools.lab.file import parse
 from tests.docs.example_runner import DOCS, run_example
 from tests.docs.examples import examples
 from tests.docs.machines import IMAGES, Shell

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.docs.private_directories import keeping_checkout, remove_contents
 from tests.support import debian_root
 from tests.support.busybox import busybox_image

@@ -6,7 +6,7 @@ import contextlib
 import socket
 import subprocess
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from datapath.netns import run_in
 from tests.support.labs import NO_AGENT, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S

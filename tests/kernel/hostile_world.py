@@ -14,10 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, TypeVar
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from core.defaults import SLEEVE_DEVICE
 from datapath.firewall import overlay_firewall
 from datapath.netns import setns

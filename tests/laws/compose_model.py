@@ -10,11 +10,11 @@ import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from adapters.command.compose.project import Project
-from adapters.command.compose.situation import DockerNetwork
-from adapters.command.compose.stored import Contents, Stored
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer, parse_container
+from adapters.tools.compose.project import Project
+from adapters.tools.compose.situation import DockerNetwork
+from adapters.tools.compose.stored import Contents, Stored
 from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 NETWORK, TARGET = "shop_default", "/data"

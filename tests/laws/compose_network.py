@@ -17,12 +17,12 @@ from unittest import mock
 from adapters.agent.runtimes.docker.declaration_files import claimed_sources
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.command import common
-from adapters.command.compose import agent
-from adapters.command.compose.identity import translated
-from adapters.command.compose.situation import Image, Situation
-from adapters.command.compose.stored import Contents, Stored
 from adapters.shared import declaration_line
 from adapters.shared.docker.storage import Directories, HostPath, Volume
+from adapters.tools.compose import agent
+from adapters.tools.compose.identity import translated
+from adapters.tools.compose.situation import Image, Situation
+from adapters.tools.compose.stored import Contents, Stored
 from core.containers.description import READY, STOPPED, Description, Endpoint, Sighting
 from core.events import ContainerInspected, ContainerMissing, ContainersListed, Event, ProjectsDeclared, RemovePeers
 from core.types import PeerName

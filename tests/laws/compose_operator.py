@@ -18,15 +18,15 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks, summary
-from adapters.command.compose.risks import refusal
-from adapters.command.compose.runner import Runner
-from adapters.command.compose.situation import Situation
-from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion
-from adapters.command.compose.stored import Stored
-from adapters.command.compose.transfer.checks import Side, doubts, refuse, without_risks_of
-from adapters.command.compose.transfer.offer import leaving_services
 from adapters.shared.command_line import Failure
+from adapters.tools.compose.plan import Plan, Request, plan_up, refuse_risks, summary
+from adapters.tools.compose.risks import refusal
+from adapters.tools.compose.runner import Runner
+from adapters.tools.compose.situation import Situation
+from adapters.tools.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion
+from adapters.tools.compose.stored import Stored
+from adapters.tools.compose.transfer.checks import Side, doubts, refuse, without_risks_of
+from adapters.tools.compose.transfer.offer import leaving_services
 from tests.laws.compose_network import NICKNAMES, Machine, Network
 
 STEPS = 10

@@ -25,14 +25,14 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from adapters.command.compose.identity import translated
-from adapters.command.compose.plan import Plan, Request, plan_up, refuse_risks
-from adapters.command.compose.runner import Runner
-from adapters.command.compose.situation import Host, Image, Replica, Situation
-from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion
-from adapters.command.compose.stored import Contents
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import Directories, HostPath, PathKind, Volume
+from adapters.tools.compose.identity import translated
+from adapters.tools.compose.plan import Plan, Request, plan_up, refuse_risks
+from adapters.tools.compose.runner import Runner
+from adapters.tools.compose.situation import Host, Image, Replica, Situation
+from adapters.tools.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion
+from adapters.tools.compose.stored import Contents
 from tests.laws.compose_model import ANONYMOUS, NETWORK, ModelHost
 
 pytestmark = pytest.mark.system

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from adapters.command.compose import agent, plan
+from adapters.tools.compose import agent, plan
 from core.views.projects import view
 from tests.laws import compose_operator
 from tests.laws.compose_operator import Broken, Operator

@@ -17,21 +17,21 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from adapters.command.compose.identity import translated
-from adapters.command.compose.plan import Request, plan_up, refuse_risks
-from adapters.command.compose.situation import Host, Image, Replica
-from adapters.command.compose.transfer import steps
-from adapters.command.compose.transfer.acceptance import plan_arrival
-from adapters.command.compose.transfer.checks import Side, without_risks_of
-from adapters.command.compose.transfer.dialogue import Event, State, Status, event_of, source_state, target_state
-from adapters.command.compose.transfer.executor import Executor
-from adapters.command.compose.transfer.messages import Abort, Accept, Settings
-from adapters.command.compose.transfer.offer import plan_departure
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath, PathKind, Volume
+from adapters.tools.compose.identity import translated
+from adapters.tools.compose.plan import Request, plan_up, refuse_risks
+from adapters.tools.compose.situation import Host, Image, Replica
+from adapters.tools.compose.transfer import steps
+from adapters.tools.compose.transfer.acceptance import plan_arrival
+from adapters.tools.compose.transfer.checks import Side, without_risks_of
+from adapters.tools.compose.transfer.dialogue import Event, State, Status, event_of, source_state, target_state
+from adapters.tools.compose.transfer.executor import Executor
+from adapters.tools.compose.transfer.messages import Abort, Accept, Settings
+from adapters.tools.compose.transfer.offer import plan_departure
 from tests.laws.compose_model import ANONYMOUS, NETWORK
 from tests.laws.transfer_model import Line, ModelRunner, Records, TransferHost
-from tests.unit.adapters.command.compose.situations import situation
+from tests.unit.adapters.tools.compose.situations import situation
 
 pytestmark = pytest.mark.system
 SOURCES = ("shop_data", ANONYMOUS, "/srv/db", "/shop/app.sqlite")

@@ -10,16 +10,16 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 
-from adapters.command.compose.data import Kind, Storage
-from adapters.command.compose.host_directory import SHARED, host_file
-from adapters.command.compose.runner import Runner
-from adapters.command.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion, Step
-from adapters.command.compose.transfer.messages import Abort, Aborted, Disconnected, EndOfArchive
-from adapters.command.compose.transfer.record import Record
-from adapters.command.compose.transfer.storage import Content, Inspection, is_volume
-from adapters.command.compose.transfer.toolbox import IMAGE
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
+from adapters.tools.compose.data import Kind, Storage
+from adapters.tools.compose.host_directory import SHARED, host_file
+from adapters.tools.compose.runner import Runner
+from adapters.tools.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion, Step
+from adapters.tools.compose.transfer.messages import Abort, Aborted, Disconnected, EndOfArchive
+from adapters.tools.compose.transfer.record import Record
+from adapters.tools.compose.transfer.storage import Content, Inspection, is_volume
+from adapters.tools.compose.transfer.toolbox import IMAGE
 from tests.laws.compose_model import Container, ModelHost
 
 UNMODELLED = (CheckFiles, CheckDriver, PrepareGateway, RecordVersion)

@@ -17,8 +17,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_client, host_keys
+from adapters.tools.lab.hosts import Lab, peer_name
 from core.defaults import ENDPOINT, IFNAME
 from core.kernel.ifnames_and_macs import inner_ifname
 from datapath.firewall import overlay_firewall

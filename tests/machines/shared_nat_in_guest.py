@@ -17,8 +17,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_client
+from adapters.tools.lab.hosts import Lab, peer_name
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually

@@ -15,8 +15,8 @@ from urllib.parse import quote
 import pytest
 import yaml
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
 from tests.support.labs import consensus, lab_file

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from adapters.agent.runtimes.cni import plugin
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Literal, TypedDict
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 
 
 class HostTable(TypedDict, total=False):
-    """The optional keys of a `[[host]]` table; see `adapters/command/lab/file.py`."""
+    """The optional keys of a `[[host]]` table; see `adapters/tools/lab/file.py`."""
 
     launch: Sequence[str] | Literal[False]
     peers: Sequence[str]

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.labs import HostTable, lab_file
 
 PASSWORD = "wfvAwt7sj-two-homes"

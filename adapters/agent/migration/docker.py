@@ -1,4 +1,4 @@
-"""The agent's part in `weave import`, which migrates a Docker host from Weave Net (`adapters/command/migration/`)."""
+"""The agent's part in `weave import`, which migrates a Docker host from Weave Net (`adapters/tools/migration/`)."""
 
 from __future__ import annotations
 

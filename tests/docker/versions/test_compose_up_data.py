@@ -8,8 +8,8 @@ import re
 
 import pytest
 
-from adapters.command.compose.stored import Applied, Contents, Stored
 from adapters.shared.command_line import Failure
+from adapters.tools.compose.stored import Applied, Contents, Stored
 from tests.docker.versions.compose_directory import IDLE, POSTGRES, Directory, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.compose import files, host_directory
-from adapters.command.compose.engine import Compose
-from adapters.command.compose.project import Project
 from adapters.shared.command_line import Failure
+from adapters.tools.compose import files, host_directory
+from adapters.tools.compose.engine import Compose
+from adapters.tools.compose.project import Project
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
-from tests.unit.adapters.command.compose.situations import plan
+from tests.unit.adapters.tools.compose.situations import plan
 
 
 @pytest.fixture(autouse=True)

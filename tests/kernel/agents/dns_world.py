@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from core.defaults import DNS_SERVER
 from tests.support.labs import lab_file
 from tests.support.timeouts import TIMEOUT_S

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.agents.transport_lab import lab_text, running_lab
 from tests.support.labs import HostTable, consensus
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import peer_name
+from adapters.tools.lab.hosts import peer_name
 from datapath.netns import run_in
 from tests.kernel.edge_world import World
 from tests.support.labs import quiet_lab

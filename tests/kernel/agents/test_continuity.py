@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from core.version import VERSION
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab

@@ -22,9 +22,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from datapath.netns import run_in
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES

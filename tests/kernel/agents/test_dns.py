@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab, peer_name
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_IPV6
 from datapath.devices.dns_port import MAC
 from tests.kernel.agents.dns_world import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 
-from adapters.command.lab.hosts import peer_name
+from adapters.tools.lab.hosts import peer_name
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES

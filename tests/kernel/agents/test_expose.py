@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab
 from datapath.netns import run_in
 from tests.kernel.agents.firewalld import Firewalld, UnavailableError
 from tests.kernel.edge_world import RESPONSE_TIMEOUT_S, World, lab_text

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.file import parse
+from adapters.tools.lab.hosts import Lab, peer_name
 from tests.kernel.hostile_world import SLEEVE_PORT, VXLAN_PORT, NamespaceThread, World, datagrams, vxlan
 from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.marks import NEEDS_PRIVILEGES

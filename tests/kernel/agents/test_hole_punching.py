@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab.hosts import Lab, peer_name
 from core.version import VERSION
 from tests.kernel.agents.transport_lab import NUMBERS, address, connection_line, reaches, running_lab
 from tests.kernel.packets_each_ms import Pings

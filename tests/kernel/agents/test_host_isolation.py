@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import peer_name
+from adapters.tools.lab.hosts import peer_name
 from core.version import VERSION
 from tests.kernel.agents.host_reach import (
     IPV4,

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from adapters.command.lab.hosts import peer_name
+from adapters.tools.lab.hosts import peer_name
 from tests.kernel.edge_world import World
 from tests.support.labs import NO_AGENT, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel
-from adapters.command.lab.file import LabError, parse
-from adapters.command.lab.hosts import Lab, find_host, link_names, remove, set_link
+from adapters.tools.lab import kernel
+from adapters.tools.lab.file import LabError, parse
+from adapters.tools.lab.hosts import Lab, find_host, link_names, remove, set_link
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -44,7 +44,7 @@ name = "a1"
 
 
 def weave_lab(*args: str) -> subprocess.CompletedProcess[str]:
-    code = "import sys; from adapters.command.lab.command import main; sys.exit(main(sys.argv[1:]))"
+    code = "import sys; from adapters.tools.lab.command import main; sys.exit(main(sys.argv[1:]))"
     return subprocess.run((sys.executable, "-c", code, *args), capture_output=True, text=True, check=False)
 
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
 from adapters.shared import host_keys, join_token
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.packets_each_ms import Pings
 from tests.support import waiting
 from tests.support.labs import NO_AGENT, lab_file, quiet_lab

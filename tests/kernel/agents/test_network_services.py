@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.labs import NO_AGENT, consensus, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import VERSION_0_10_0, released_weave

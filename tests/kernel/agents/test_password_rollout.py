@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.packets_each_ms import Pings
 from tests.support import waiting
 from tests.support.labs import lab_file, quiet_lab

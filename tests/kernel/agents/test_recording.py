@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from core.effects import Execute
 from core.events import AttachRequested, CommandReceived, KernelDumped, OpsDone, Persisted, Received
 from sim.recording import Replay, Step, replay_recording

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from functools import partial
 
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab.hosts import Lab, peer_name
 from tests.support import waiting
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES

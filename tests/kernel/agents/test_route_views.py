@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab.hosts import Lab, peer_name
 from tests.kernel.agents.transport_lab import address, reaches
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.agents.transport_lab import address, connection_line, pair, reaches, running_lab, wait_for_transport
 from tests.kernel.packets_each_ms import Pings
 from tests.support.feature_probes import kernel_version

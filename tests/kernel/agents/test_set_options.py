@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared.agent_client import Refused, send_request
 from adapters.shared.agent_process import running_pid
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab, peer_name
 from core.defaults import CONTROL_SOCKET
 from datapath.netns import run_in
 from tests.kernel.packets_each_ms import Pings

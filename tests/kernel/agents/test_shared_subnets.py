@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab import kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_process import LOG
+from adapters.tools.lab import kernel
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.agents.transport_lab import address, reaches, running_lab, transport
 from tests.support.labs import HostTable, lab_file
 from tests.support.marks import NEEDS_PRIVILEGES

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
 from datapath.netns import run_in
 from tests.kernel.agents import spoofed_frames as forged
 from tests.kernel.agents.spoofed_frames import (

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from core.mesh.forwarding.forwarding_state import NOWHERE
 from datapath.netns import run_in
 from tests.kernel.agents.spoofed_frames import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 from dnslib import DNSRecord
 
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab, peer_name
 from core.attach.interface_settings import ROUTES_MAX
 from core.defaults import DNS_SERVER
 from core.events import AttachRequested, OpsDone

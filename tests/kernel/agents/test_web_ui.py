@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab, command
+from adapters.tools.lab.hosts import Lab, command
 from tests.support import browser as browsers
 from tests.support.browser import Browser, BrowserError
 from tests.support.labs import consensus, lab_file, quiet_lab

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared.agent_client import send_request
+from adapters.tools.lab.hosts import Lab, peer_name
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.kernel.checks.doctor_lab import ONE
 from tests.support.labs import quiet_lab
 

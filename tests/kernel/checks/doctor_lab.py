@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 
 from adapters.agent.wiring.host import diagnose_host
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
+from adapters.tools.lab import kernel as lab_kernel
+from adapters.tools.lab.hosts import Lab
 from core.health.diagnostic import Finding
 from datapath.netns import run_in
 from tests.support.labs import lab_file

@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from core.health.diagnostic import ERROR, OK
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat

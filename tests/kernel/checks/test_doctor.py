@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_process import running_pid
+from adapters.tools.lab.hosts import Lab
 from core.health.diagnostic import ERROR, OK, WARNING
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat

@@ -8,7 +8,7 @@ import socket
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from core.health.diagnostic import WARNING
 from datapath.checks.foreign_marks import mark_findings
 from datapath.netns import run_in

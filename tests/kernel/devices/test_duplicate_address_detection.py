@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab.hosts import Lab
+from adapters.tools.lab.hosts import Lab
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import TIMEOUT_S

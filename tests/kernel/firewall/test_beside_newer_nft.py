@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import pytest
 
-from adapters.command.migration.switch import temporary_rules
 from adapters.shared.weave_net import firewall
+from adapters.tools.migration.switch import temporary_rules
 from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.nat_objects import Listener, NatRules, Services
 from core.kernel.policy_objects import EgressFirewall

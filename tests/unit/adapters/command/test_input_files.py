@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from adapters.command.input_files import FileError, read_json, read_text
-from adapters.command.lab.file import LabError, load
-from adapters.command.migration.report_files import read_ps, read_report
 from adapters.shared.command_line import Failure
+from adapters.tools.lab.file import LabError, load
+from adapters.tools.migration.report_files import read_ps, read_report
 
 LAB = '[lab]\nname = "büro"\n'
 REPORT = json.dumps({"Router": {"Name": "7e:00:00:00:00:01", "NickName": "büro", "Port": 6783}}, ensure_ascii=False)

@@ -9,8 +9,8 @@ import pytest
 
 from adapters.command import lifecycle, peers
 from adapters.command.cli import main
-from adapters.command.compose import host_directory
 from adapters.shared import agent_process
+from adapters.tools.compose import host_directory
 from tests.unit.adapters.command.fake_servers import FakeHost, Refusal
 
 PREVIEW = {"Lines": ["The removal of home affects:"], "Obstacle": "vps is unreachable"}

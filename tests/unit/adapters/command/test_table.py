@@ -18,10 +18,13 @@ from adapters.shared.options import settings
 ROOT = Path(__file__).parents[4]
 OPTION = re.compile(r"(?<![\w<-])--?[a-z][a-z-]*")
 PARSERS = (
-    *("attach", "dns", "history", "ipam", "ls", "peers", "policy", "services", "status"),
-    "migration/command",
-    "membership",
-    "launch/join_commands",
+    *(
+        f"command/{name}"
+        for name in ("attach", "dns", "history", "ipam", "ls", "peers", "policy", "services", "status")
+    ),
+    "command/membership",
+    "command/launch/join_commands",
+    "tools/migration/command",
 )
 """The modules that parse arguments without argparse, and run no other programs with options."""
 
@@ -45,7 +48,7 @@ def test_every_handler_of_the_agent_exists(verb: str) -> None:
 
 @pytest.mark.parametrize("module", PARSERS)
 def test_every_option_that_a_command_parses_is_described(module: str) -> None:
-    tree = ast.parse((ROOT / f"adapters/command/{module}.py").read_text())
+    tree = ast.parse((ROOT / f"adapters/{module}.py").read_text())
     parsed = {node.value for node in ast.walk(tree) if isinstance(node, ast.Constant)}
     # `history.py` runs `python -m`.
     described = [*OPTION.findall("".join(map(help_of, COMMANDS))), "-m"]

@@ -14,7 +14,7 @@ from tests.support.timeouts import SLOW_TIMEOUT_S
 ROOT = Path(__file__).parents[4]
 PROGRAM = """
 import os, sys
-from adapters.shared.child_output import run_shown
+from adapters.tools.compose.child_output import run_shown
 from adapters.shared.command_line import end_with_reader, run_program
 def main():
     {}

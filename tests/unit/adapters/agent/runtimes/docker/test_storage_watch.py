@@ -14,8 +14,8 @@ from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.agent.runtimes.docker.storage_watch import REMEMBERED_MAX, StorageWatch
 from core.containers.description import ClaimedService, Sighting
 from tests.unit.adapters.agent.loop_harness import run
-from tests.unit.adapters.command.compose import situations
-from tests.unit.adapters.command.compose.situations import ANONYMOUS, PEERS, container
+from tests.unit.adapters.tools.compose import situations
+from tests.unit.adapters.tools.compose.situations import ANONYMOUS, PEERS, container
 
 SAMPLES_0_12 = Path(situations.__file__).with_name("samples-0.12.0")
 

@@ -1,0 +1,97 @@
+"""Queries the agent for `weave compose-up`. Every error of a query is an `AgentError`."""
+
+from __future__ import annotations
+
+import json
+import time
+
+from adapters.command.common import send_request_raw
+from adapters.command.data_claims import fetch_claims
+from adapters.command.host_list import NOT_CONNECTED, Item, fetch_hosts, fetch_projects
+from adapters.shared.agent_client import RouteNotFound
+from adapters.shared.command_line import Failure, print_stderr
+from adapters.tools.compose.situation import Host, Replica
+from core.containers.claims import Claim
+from core.views.claims import claim_of
+
+ABSENT = (NOT_CONNECTED, "revoked")
+"""The states of hosts that cannot be reached."""
+SYNC_S, POLL_S = 60, 0.25
+"""How long a new agent may take to catch up with the other hosts, and the interval between two queries."""
+
+
+def hosts() -> list[Host]:
+    """Return this host, then the others, once the agent has caught up with them. Raises: Failure."""
+    _await_sync()
+    return [Host(it["NickName"], it["State"] not in ABSENT, it["Version"], it["Name"]) for it in fetch_hosts()]
+
+
+def replicas_with_jobs(project: str, me: str) -> dict[str, list[Replica]]:
+    """Return what dependencies wait for, by service. A job that has completed counts after its container is pruned."""
+    return {
+        service["Service"]: [
+            *(_replica(container) for container in service["Containers"] if container["Host"] != me),
+            # An older agent does not remember them.
+            *(Replica(host, "", "completed") for host in service.get("CompletedOn", ()) if host != me),
+        ]
+        for service in fetch_projects()
+        if service["Project"] == project
+    }
+
+
+def all_replicas(project: str, me: Host) -> dict[str, list[Replica]]:
+    """Return the containers of a project that other hosts have on any network, by service."""
+    replicas = {
+        service["Service"]: [_replica(container) for container in service["Containers"] if not _is_on(container, me)]
+        for service in fetch_projects()
+        if service["Project"] == project
+    }
+    try:
+        containers = json.loads(send_request_raw("GET", "/projects/local"))
+    except RouteNotFound:
+        # The agent is older than this command.
+        return replicas
+    for container in containers:
+        if container["Project"] != project or _is_on(container, me):
+            continue
+        replica = _replica({**container, "OnNetwork": False})
+        known = replicas.setdefault(container["Service"], [])
+        # That of a declared project is in both lists.
+        if not any((it.peer, it.host, it.name) == (replica.peer, replica.host, replica.name) for it in known):
+            known.append(replica)
+    return replicas
+
+
+def claims(project: str) -> list[Claim]:
+    """Return where the network says that a project's data was used."""
+    return [claim_of(item) for item in fetch_claims().items if item["Project"] == project]
+
+
+def _await_sync() -> None:
+    """Until then, a reinstalled host would take every project for a new installation."""
+    for attempt in range(round(SYNC_S / POLL_S)):
+        if fetch_claims().is_in_sync:
+            return
+        if not attempt:
+            print_stderr("waiting until this host has caught up with the others")
+        time.sleep(POLL_S)
+    raise Failure(
+        f"this host has not caught up with the others within {SYNC_S} s, so it cannot know where the project's data "
+        "is: see 'weave status connections', and repeat this command"
+    )
+
+
+def _is_on(container: Item, host: Host) -> bool:
+    """An older agent reports only nicknames."""
+    return bool(container["Peer"] == host.peer if "Peer" in container else container["Host"] == host.name)
+
+
+def _replica(container: Item) -> Replica:
+    return Replica(
+        container["Host"],
+        container["Name"],
+        container["State"],
+        has_data=bool(container.get("HasData")),
+        is_on_network=container.get("OnNetwork", True),
+        peer=container.get("Peer", ""),
+    )

@@ -1,0 +1,110 @@
+"""Decides which services must still wait for a dependency on another host. It performs no I/O.
+
+Compose handles the dependencies on this host, and skips the others, because they have no replicas here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from adapters.shared.docker.container import DockerContainer
+from adapters.tools.compose.project import COMPLETED, Project, listed
+from adapters.tools.compose.situation import RUNNING, Host, Image, Replicas
+from adapters.tools.compose.stored import Applied
+from core.defaults import COMPOSE_CONFIG_HASH
+
+GOALS = {"service_started": "start", "service_healthy": "become healthy", COMPLETED: "complete"}
+
+
+class Need(NamedTuple):
+    """A dependency on a service of other hosts."""
+
+    service: str
+    hosts: list[str]
+    condition: str
+    is_required: bool
+
+    def is_met(self, replicas: Replicas) -> bool:
+        """Return whether the wait is over. An optional dependency counts only while it is on its way."""
+        states = self._states(replicas)
+        if self.condition == COMPLETED:
+            return set(states) == {"completed"} or not (self.is_required or set(states) & set(RUNNING))
+        met = {"ready"} if self.condition == "service_healthy" else {*RUNNING, "completed", "restarting"}
+        return bool(met & set(states)) or not (self.is_required or "starting" in states)
+
+    def describe(self, replicas: Replicas) -> str:
+        """Return the object of "waiting for"."""
+        state = listed(self._states(replicas)) or "no container"
+        return f"{self.service} on {listed(self.hosts)} to {GOALS.get(self.condition, 'start')} (now: {state})"
+
+    def _states(self, replicas: Replicas) -> list[str]:
+        return [replica.state for replica in replicas.get(self.service, ()) if replica.host in self.hosts]
+
+
+Needs = Mapping[str, Sequence[Need]]
+"""The services to start, with their dependencies on other hosts."""
+
+
+def needs_of(project: Project, applied: Applied, service: str) -> list[Need]:
+    """Return a service's direct dependencies on other hosts."""
+    return [
+        Need(name, applied.placement[name], dependency.condition, dependency.is_required)
+        for name, dependency in project.services[service].depends_on.items()
+        if name in project.services and applied.host not in applied.placement[name]
+    ]
+
+
+def why_unobservable(project: Project, need: Need, spanning: Collection[str], hosts: Sequence[Host]) -> str:
+    """Return why no host will report that a dependency is met, given the spanning networks; empty if one will."""
+    service = project.services[need.service]
+    owner = project.services.get(service.network_mode.removeprefix("service:"), service)
+    if not any(key in spanning for key in owner.networks):
+        return "it is on no network that spans hosts"
+    if not service.scale:
+        return "it has no replicas"
+    old = [host.name for host in hosts if host.name in need.hosts and host.version.startswith("0.9.")]
+    return f"version 0.9.0 on {listed(old)} does not report jobs" if old and need.condition == COMPLETED else ""
+
+
+def blocked_by(
+    project: Project, needs: Needs, pending: Sequence[str], replicas: Replicas, *, is_late: bool
+) -> dict[str, list[Need]]:
+    """Return what each pending service waits for, also through others. A late optional dependency is given up."""
+    blocked = {}
+    for name in pending:
+        own = (need for service in with_dependencies(project, [name], pending) for need in needs[service])
+        if unmet := [need for need in own if not need.is_met(replicas) and (need.is_required or not is_late)]:
+            blocked[name] = unmet
+    return blocked
+
+
+def with_dependencies(project: Project, services: Iterable[str], among: Collection[str]) -> list[str]:
+    """Return some services, and those of `among` that they depend on, directly or through one another."""
+    found = list(services)
+    for service in found:
+        found += [name for name in project.services[service].depends_on if name in among and name not in found]
+    return found
+
+
+def is_up_to_date(
+    project: Project, service: str, containers: Sequence[DockerContainer], hashes: Collection[str], image: Image | None
+) -> bool:
+    """Return whether a service runs, or has completed as a job, with its current configuration and image."""
+    own = project.containers_of(service, containers)
+    if not own or len(own) != project.services[service].scale or image is None:
+        return False
+    # A sidecar's hash covers the ID of its owner's container, and so never matches.
+    is_sidecar = bool(project.owners(service))
+    return all(
+        (container.state.is_running or has_completed(project, container))
+        and (is_sidecar or container.labels.get(COMPOSE_CONFIG_HASH) in hashes)
+        and container.image == image.id
+        for container in own
+    )
+
+
+def has_completed(project: Project, container: DockerContainer) -> bool:
+    """Return whether a job has succeeded. A server that was stopped may also have exited with 0."""
+    state = container.state
+    return state.status == "exited" and state.exit_code == 0 and project.is_job(project.service_of(container))

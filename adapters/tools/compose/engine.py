@@ -1,0 +1,206 @@
+"""Runs Compose and Docker for `weave compose-up`, in the current directory. Every error is a `Failure`."""
+
+from __future__ import annotations
+
+import contextlib
+import copy
+import io
+import json
+import os
+import re
+import subprocess
+from collections.abc import Collection, Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from adapters.command.docker_queries import TIMEOUT_S, send_request
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.client import DockerError, Missing
+from adapters.shared.docker.container import DockerContainer, Json, parse_container
+from adapters.shared.docker.gateway_bridge import options_of
+from adapters.shared.docker.storage import Volume
+from adapters.tools.compose.child_output import run_shown
+from adapters.tools.compose.config import ComposeError, Fields, read_config
+from adapters.tools.compose.project import Project, unescaped
+from adapters.tools.compose.situation import DockerNetwork, Image
+from core.defaults import COMPOSE_PROJECT
+
+OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
+GUARD_VARIABLE = "WEAVE_GUARD"
+"""Only this command sets it, so a file that requires it makes every other run of Compose fail."""
+
+
+class Compose:
+    """The installed Compose."""
+
+    def __init__(self) -> None:
+        self._unset: Collection[str] = ()
+        found = "it is not installed"
+        for self._program in (("docker", "compose"), ("docker-compose",)):
+            with contextlib.suppress(Failure):
+                text = run(*self._program, "version", "--short").strip()
+                # Some builds of current versions print `dev`.
+                version = tuple(map(int, re.findall(r"(?:^v?|\.)(\d+)\b", text)[:3])) or WITH_ENDPOINT_OPTIONS
+                self.has_endpoint_options = version >= WITH_ENDPOINT_OPTIONS
+                if version >= OLDEST:
+                    return
+                found = f"this host has {text}"
+        raise Failure(
+            f"Compose 2.26 or later is required, but {found}: install docker-compose-plugin from Docker's repository "
+            "(https://docs.docker.com/compose/install/linux/), or see 'weave help compose-override'"
+        )
+
+    def __call__(self, files: Sequence[str], *args: str, is_shown: bool = True, stdin: str = "") -> str:
+        """Run a command on these files. Unlike `-f`, the variable does not change which `.env` Compose reads."""
+        env = {"COMPOSE_FILE": "\n".join(files), "COMPOSE_PATH_SEPARATOR": "\n"} if files else {}
+        return run(
+            *self._program, *args, is_shown=is_shown, stdin=stdin, unset=self._unset, **env, **{GUARD_VARIABLE: "1"}
+        )
+
+    def without(self, variables: Collection[str]) -> Compose:
+        """Return a Compose that does not inherit these environment variables."""
+        compose = copy.copy(self)
+        compose._unset = variables
+        return compose
+
+    def config(self, files: Sequence[str], *options: str, stdin: str = "") -> Fields:
+        """Return the project that these files describe."""
+        text = self(files, *options, "config", "--format=json", is_shown=False, stdin=stdin)
+        try:
+            return dict(read_config(io.BytesIO(text.encode())))
+        except (ComposeError, TypeError, ValueError) as error:
+            raise Failure(f"the output of 'docker compose config' is unusable: {error}") from None
+
+    def variables(self, *names: str) -> list[str]:
+        """Return the values of variables, as Compose reads them from the environment and `.env`."""
+        service = {"image": "none", "labels": {name: f"${{{name}-}}" for name in names}}
+        config = self.config((), "--file=-", stdin=json.dumps({"name": "variables", "services": {"all": service}}))
+        return [unescaped(config["services"]["all"]["labels"][name]) for name in names]
+
+    def hashes(self, files: Sequence[str], services: Collection[str]) -> list[str]:
+        """Return the values that the label `config-hash` may have on the containers of unchanged services."""
+        args = ("config", f"--hash={','.join(services)}", *services)
+        # Some versions omit `env_file` from the hash that they print, unless it is already resolved.
+        resolved = self(files, "config", *services, is_shown=False)
+        outputs = (self(files, *args, is_shown=False), self((), "--file=-", *args, is_shown=False, stdin=resolved))
+        return [word for output in outputs for word in output.split()[1::2]]
+
+
+class DaemonInfo(NamedTuple):
+    """The daemon's settings."""
+
+    directory: str
+    is_in_swarm: bool
+
+
+class Daemon:
+    """The Docker daemon that Compose uses."""
+
+    def __init__(self) -> None:
+        context = ("docker", "context", "inspect", "--format={{.Endpoints.docker.Host}}")
+        self.address = os.environ.get("DOCKER_HOST") or run(*context).strip()
+        # `send_request` refuses a TCP address of another host.
+        if not self.address.startswith(("unix://", "tcp://")):
+            raise Failure(
+                f"Docker at {self.address} is remote, and this command acts only on its own host: run it there, or "
+                "unset DOCKER_HOST and run 'docker context use default'"
+            )
+
+    @cached_property
+    def info(self) -> DaemonInfo:
+        """The daemon's settings."""
+        info = self._get("/info")
+        return DaemonInfo(info["DockerRootDir"], is_in_swarm=info["Swarm"]["LocalNodeState"] != "inactive")
+
+    def command(self, *args: str) -> None:
+        """Run the Docker client."""
+        run("docker", *args)
+
+    def networks(self) -> dict[str, DockerNetwork]:
+        """Return all networks by name."""
+        return {it["Name"]: DockerNetwork(it["Id"], it["Driver"], options_of(it)) for it in self._get("/networks")}
+
+    def network_details(self, name: str) -> Json:
+        """Return what `docker network inspect` shows; empty if the network does not exist."""
+        return self._get(f"/networks/{name}") or {}
+
+    def create_network(self, request: Json) -> None:
+        """Create a network, given the body of the API request."""
+        try:
+            send_request(self.address, "POST", "/networks/create", request, limit_s=TIMEOUT_S)
+        except DockerError as error:
+            raise Failure(f"cannot create the network {request['Name']}: {error}") from error
+
+    def volumes(self) -> dict[str, Volume]:
+        """Return all volumes by name."""
+        volumes = self._get("/volumes")["Volumes"] or ()
+        return {it["Name"]: Volume(it["Name"], it["Driver"], it.get("Options") or {}) for it in volumes}
+
+    def containers(self, project: str, networks: Collection[str] = (), directory: str = "") -> list[DockerContainer]:
+        """Return the containers of a project, and all others on these networks or from this real directory."""
+        idents = []
+        for item in self._get("/containers/json?all=1"):
+            labels = item["Labels"] or {}
+            working_dir = labels.get(f"{COMPOSE_PROJECT}.working_dir")
+            is_from_directory = directory and working_dir and os.path.realpath(working_dir) == directory
+            is_on_network = any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
+            if labels.get(COMPOSE_PROJECT) == project or is_on_network or is_from_directory:
+                idents.append(item["Id"])
+        inspected = (self._get(f"/containers/{ident}/json") for ident in idents)
+        return [parse_container(item) for item in inspected if item]
+
+    def images(self, project: Project) -> dict[str, Image]:
+        """Return the image of each service whose image is on this host."""
+        return {name: image for name, service in project.services.items() if (image := self.image(service.image))}
+
+    def image(self, reference: str) -> Image | None:
+        """Return an image by its name or ID; None if it is not on this host."""
+        fields = self._get(f"/images/{reference}/json")
+        return parse_image(fields) if fields else None
+
+    def trial_network(self, *options: str) -> DockerNetwork:
+        """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
+        name = "weave-compose-trial"
+        if name in self.networks():
+            self.command("network", "rm", name)
+        self.command("network", "create", *options, name)
+        try:
+            return self.networks()[name]
+        finally:
+            self.command("network", "rm", name)
+
+    def _get(self, path: str) -> Any:  # arbitrary JSON
+        """Return the response to a query; None if its object does not exist."""
+        try:
+            return send_request(self.address, "GET", quote(path, safe="/?=:@"), limit_s=TIMEOUT_S)
+        except Missing:
+            return None
+        except DockerError as error:
+            raise Failure(str(error)) from error
+
+
+def parse_image(fields: Json) -> Image:
+    """Parse what `docker image inspect` shows. Docker mounts `VOLUME /data/` at `/data`."""
+    volumes = (fields.get("Config") or {}).get("Volumes") or ()
+    layers = (fields.get("RootFS") or {}).get("Layers") or ()
+    return Image(fields["Id"], tuple(map(os.path.normpath, volumes)), tuple(layers))
+
+
+def run(*command: str, is_shown: bool = False, stdin: str = "", unset: Collection[str] = (), **env: str) -> str:
+    """Run a program, and return its output unless that is shown."""
+    environment = {name: value for name, value in os.environ.items() if name not in unset} | env
+    try:
+        if is_shown:
+            status = run_shown(command, stdin, environment)
+            output, reason = "", "fix the error above, and repeat this command"
+        else:
+            result = subprocess.run(
+                command, input=stdin, capture_output=True, env=environment, encoding="utf-8", errors="replace"
+            )
+            status, output, reason = result.returncode, result.stdout, result.stderr.strip()
+    except OSError as error:
+        raise Failure(f"cannot run {command[0]}: {error.strerror}") from error
+    if status:
+        raise Failure(f"'{' '.join(command)}' failed: {reason}")
+    return output

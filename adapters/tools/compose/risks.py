@@ -1,0 +1,130 @@
+"""Lists what `weave compose-up` does only with `--force`. It performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from adapters.tools.compose import checkouts, data, identity, networks, origin
+from adapters.tools.compose.claims import Taking
+from adapters.tools.compose.copy_advice import advice_for, advice_for_claims
+from adapters.tools.compose.data import Kind
+from adapters.tools.compose.moves import Change, Move, move_of
+from adapters.tools.compose.placement import hosts_in
+from adapters.tools.compose.project import Project, listed
+from adapters.tools.compose.situation import Situation
+from adapters.tools.compose.stored import Contents
+from adapters.tools.compose.whereabouts import Whereabouts
+
+
+@dataclass(frozen=True, slots=True)
+class Risk:
+    """One reason to refuse."""
+
+    text: str
+    advice: Sequence[str] = ()
+    """Further lines, which matter only before the risk is taken."""
+    is_on_all_hosts: bool = False
+    """The other hosts will refuse the same."""
+    service: str = ""
+    """The service that would move, if that is the risk."""
+
+
+def risks_of(
+    project: Project,
+    contents: Contents,
+    found: Sequence[Whereabouts],
+    takings: Mapping[str, Taking],
+    situation: Situation,
+) -> list[Risk]:
+    """Return the risks of writing and applying these files."""
+    sentences = (
+        *_wrong_place(project, contents, situation),
+        *origin.lost_options(project, situation),
+        *origin.changed_mounts(project, situation),
+        *checkouts.abandoned_data(project, contents.applied.here, situation),
+        *_lost_in_takeover(project, situation),
+        *_lost_in_renaming(project, contents, found, situation),
+    )
+    return [
+        *map(Risk, dict.fromkeys(sentences)),
+        *_moves(project, contents, found, takings, situation),
+        *_losses(project, found, takings),
+        *_parted_volumes(project, contents, situation),
+    ]
+
+
+def refusal(risks: Iterable[Risk]) -> list[str]:
+    """Return the lines that explain some risks."""
+    return [line for risk in risks for line in (risk.text, *risk.advice)]
+
+
+def _wrong_place(project: Project, contents: Contents, situation: Situation) -> Iterator[str]:
+    if (name := situation.stored.project) not in ("", project.name):
+        yield (
+            f"these files were placed as the project {name}, but here it is named {project.name}, and would get "
+            f"other networks and volumes: rename the directory, or add 'name: {name}' to the Compose file"
+        )
+    if situation.me not in hosts_in(contents.stored.placement):
+        yield f"the placement does not name this host, {situation.me}, which would run no service"
+
+
+def _lost_in_takeover(project: Project, situation: Situation) -> Iterator[str]:
+    """A `weave.yaml` without a placement is the output of `compose-override`, which the user may have edited."""
+    if not situation.stored.placement and (settings := listed(networks.dropped_settings(project, situation))):
+        yield f"weave.yaml sets {settings}, and is about to be replaced: move that into your own Compose file"
+
+
+def _lost_in_renaming(
+    project: Project, contents: Contents, found: Sequence[Whereabouts], situation: Situation
+) -> Iterator[str]:
+    """Compose passes an anonymous volume only to a container of the same service."""
+    for evidence in (evidence for evidence in found if evidence.service in contents.applied.here):
+        identities = [storage.identity for storage in evidence.storage if storage.kind is Kind.ANONYMOUS]
+        for name in evidence.former_names:
+            for storage in (it for it in data.data_of(project, name, situation) if it.identity in identities):
+                yield (
+                    f"{evidence.service} may be {name} under a new name, but would not get its {storage}: to keep "
+                    f"that, declare it as an external volume, and mount it at {storage.target}"
+                )
+
+
+def _moves(
+    project: Project,
+    contents: Contents,
+    found: Sequence[Whereabouts],
+    takings: Mapping[str, Taking],
+    situation: Situation,
+) -> Iterator[Risk]:
+    named = hosts_in(contents.stored.placement)
+    connected = [host.name for host in situation.hosts if host.is_connected]
+    for evidence in found:
+        hosts = frozenset(contents.applied.placement[evidence.service])
+        taking = takings.get(evidence.service)
+        claimants = frozenset(claim.host for claim in taking.rivals()) if taking else frozenset()
+        if move := move_of(Change(evidence, hosts, situation.me, named, connected, claimants)):
+            advice = [*_replacements(move), *advice_for(move, project.name)]
+            if taking and claimants and not move.is_duplicate:
+                advice += advice_for_claims(evidence, taking, project.name)
+            yield Risk(str(move), advice, is_on_all_hosts=True, service=evidence.service)
+
+
+def _losses(project: Project, found: Sequence[Whereabouts], takings: Mapping[str, Taking]) -> Iterator[Risk]:
+    for evidence in found:
+        taking = takings.get(evidence.service)
+        if taking and (lost := listed(taking.lost_storage())):
+            text = f"{evidence.service} would run without its data, which has vanished from this host: {lost}"
+            advice = () if taking.rivals() else list(advice_for_claims(evidence, taking, project.name))
+            yield Risk(text, advice, service=evidence.service)
+
+
+def _replacements(move: Move) -> Iterator[str]:
+    for name in filter(identity.is_replaced, sorted(move.sources)):
+        yield f"The nickname {identity.nickname_of(name)} now belongs to another machine; {name} is the former one."
+
+
+def _parted_volumes(project: Project, contents: Contents, situation: Situation) -> Iterator[Risk]:
+    for volume, users in data.parted_volumes(project, contents.applied.placement, situation).items():
+        if volume not in situation.stored.separate_volumes:
+            text = f"{users} share the volume {volume}, but each host would have its own: place them together"
+            yield Risk(text, is_on_all_hosts=True)

@@ -1,0 +1,161 @@
+"""Executes the steps of a plan of `weave compose-up`. It decides nothing about services, containers or data."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import assert_never
+
+from adapters.shared.command_line import Failure, print_stderr
+from adapters.shared.docker import gateway_bridge
+from adapters.shared.docker.networks import NAMED_DRIVER
+from adapters.tools.compose import gateway
+from adapters.tools.compose.engine import Compose, Daemon
+from adapters.tools.compose.files import ProjectFiles
+from adapters.tools.compose.host_directory import HOST_DIRECTORY, locked
+from adapters.tools.compose.override import NO_IPAM
+from adapters.tools.compose.project import Project, listed
+from adapters.tools.compose.start import Starter, await_services
+from adapters.tools.compose.steps import (
+    AwaitServices,
+    CheckDriver,
+    CheckFiles,
+    FetchImages,
+    PrepareGateway,
+    PullImages,
+    RecordVersion,
+    RecreateServices,
+    RemoveContainers,
+    RemoveFiles,
+    RemoveNetworks,
+    StartServices,
+    Step,
+    StopServices,
+    WriteFiles,
+)
+from adapters.tools.compose.stored import Contents
+from core.defaults import GATEWAY_NETWORK
+
+
+@dataclass(frozen=True, slots=True)
+class Runner:
+    """Acts on one project of this host."""
+
+    compose: Compose
+    daemon: Daemon
+    files: ProjectFiles
+    project: Project
+    me: str
+
+    def run(self, steps: Iterable[Step]) -> None:
+        """Execute steps in order, up to the first that fails. Raises: Failure, OSError."""
+        for step in steps:
+            self._execute(step)
+
+    def _execute(self, step: Step) -> None:
+        own = self.files.own
+        match step:
+            case PullImages():
+                self._pull(step)
+            case FetchImages(services):
+                self._fetch(services)
+            case CheckFiles(contents):
+                self._check_files(contents)
+            case CheckDriver():
+                self._check_driver()
+            case PrepareGateway(publishers):
+                self._prepare_gateway(publishers)
+            case WriteFiles(contents, is_unfinished):
+                self.files.save(self.files.overrides(self.project.name, contents, is_unfinished=is_unfinished))
+            case RemoveFiles():
+                self.files.remove(self.project.name)
+            case StopServices(services, None):
+                self.compose(own, "stop", *services)
+            case StopServices(services, timeout_s):
+                print_stderr(f"waiting up to {timeout_s} s for {listed(services)} to stop")
+                self.compose(own, "stop", f"--timeout={timeout_s}", *services)
+            case RemoveContainers(names):
+                self.daemon.command("stop", *names)
+                self.daemon.command("rm", *names)
+                print_stderr(f"removed these containers, and kept their volumes: {listed(names)}")
+            case RemoveNetworks(names):
+                self.daemon.command("network", "rm", *names)
+            case RecreateServices(services, overrides):
+                self.compose([*own, *overrides], "up", "--no-start", "--force-recreate", *services)
+            case StartServices(needs, overrides, timeout_s):
+                Starter(self.compose, self.daemon, [*own, *overrides], self.project, self.me, needs).run(timeout_s)
+            case RecordVersion():
+                with locked(self.daemon.address):
+                    self.files.record_version(self.project.name)
+            case AwaitServices(services, timeout_s):
+                await_services(self.daemon, self.project, services, timeout_s)
+            case _:
+                assert_never(step)
+
+    def _pull(self, step: PullImages) -> None:
+        # Under the policy `missing`, Compose would keep a tag that this host already has.
+        options = ("--policy=always", *(["--ignore-pull-failures"] if step.may_fail else []))
+        try:
+            self.compose(self.files.own, "pull", *options, *step.services)
+        except Failure as error:
+            raise Failure(
+                f"cannot pull the images of {listed(step.services)}, so no service was changed: fix the error above, "
+                "or set 'pull_policy: never' for an image that no registry has"
+            ) from error
+
+    def _fetch(self, services: Sequence[str]) -> None:
+        project, own = self.project, self.files.own
+        self.compose(own, "pull", "--ignore-pull-failures", *services)
+        pulled = self.daemon.images(project)
+        builders = {name: project.builder(name) for name in services if name not in pulled}
+        if images := listed(project.services[name].image for name, builder in builders.items() if not builder):
+            raise Failure(f"cannot pull {images}, so nothing was changed: check the name, or use 'docker load'")
+        if builders:
+            self.compose(own, "build", *dict.fromkeys(builders.values()))
+
+    def _check_files(self, contents: Contents) -> None:
+        try:
+            self._try_overrides(list(self.files.overrides(self.project.name, contents).values()))
+        except Failure:
+            self._check_access()
+            raise
+
+    def _check_access(self) -> None:
+        try:
+            self._try_overrides(["services: {}\n"])
+        except Failure as error:
+            raise Failure(
+                f"Compose cannot read the files in {HOST_DIRECTORY}, so nothing was changed. A confined Compose, such "
+                "as that of Docker's snap, is unsupported: install Docker from its own repository "
+                "(https://docs.docker.com/engine/install/), or see 'weave help compose-override'"
+            ) from error
+
+    def _try_overrides(self, texts: Sequence[str]) -> None:
+        """Let Compose read some overrides from the directory of the host's file."""
+        with tempfile.TemporaryDirectory(prefix=".trial-", dir=HOST_DIRECTORY) as directory:
+            paths = [Path(directory, f"{index}.yaml") for index in range(len(texts))]
+            for path, text in zip(paths, texts, strict=True):
+                path.write_text(text)
+            self.compose.config([*self.files.own, *map(str, paths)])
+
+    def _check_driver(self) -> None:
+        try:
+            self.daemon.trial_network(f"--driver={NAMED_DRIVER}", f"--ipam-driver={NO_IPAM}")
+        except Failure as error:
+            raise Failure(f"{error}\nNothing was changed. 'weave doctor' checks the Docker plugin.") from error
+
+    def _prepare_gateway(self, publishers: Sequence[str]) -> None:
+        daemon = self.daemon
+        # The daemon shows its defaults only as the options of a new network.
+        defaults = daemon.trial_network("--config-only").options
+        bridge = daemon.network_details(GATEWAY_NETWORK) if gateway_bridge.lost_defaults(defaults, {}) else {}
+        lost = gateway_bridge.lost_defaults(defaults, gateway_bridge.options_of(bridge))
+        if lost and gateway_bridge.is_replaceable(bridge, is_in_swarm=daemon.info.is_in_swarm):
+            if bridge:
+                daemon.command("network", "rm", GATEWAY_NETWORK)
+            daemon.create_network(gateway_bridge.creation_request(defaults, bridge))
+            lost = {}
+        for note in gateway.notes(defaults, lost, publishers):
+            print_stderr(f"note: {note}")

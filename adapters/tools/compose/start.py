@@ -1,0 +1,110 @@
+"""Starts this host's services, and waits for them: the two steps of `weave compose-up` that poll."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from adapters.shared.agent_client import AgentError
+from adapters.shared.command_line import Failure, print_stderr
+from adapters.tools.compose import agent
+from adapters.tools.compose.dependencies import Needs, blocked_by, has_completed, is_up_to_date, with_dependencies
+from adapters.tools.compose.engine import Compose, Daemon
+from adapters.tools.compose.project import Project, listed
+from adapters.tools.compose.readiness import Progress, verdict_of
+
+POLL_S = 0.5
+
+
+@dataclass(frozen=True, slots=True)
+class Starter:
+    """Starts first all services that can, and the others as their dependencies on other hosts are met."""
+
+    compose: Compose
+    daemon: Daemon
+    files: Sequence[str]
+    project: Project
+    me: str
+    needs: Needs
+
+    def run(self, timeout_s: int) -> None:
+        """Start the services. Only the time of waiting counts towards the timeout. Raises: Failure."""
+        pending, waited_s, shown = list(self.needs), 0.0, ""
+        if blocked := self._blocked(pending, is_late=False):
+            up_to_date = self._up_to_date(blocked)
+            pending = [name for name in pending if name not in up_to_date]
+        while pending:
+            blocked = self._blocked(pending, is_late=waited_s >= timeout_s)
+            if ready := [name for name in pending if name not in blocked]:
+                self._up(ready)
+                pending = list(blocked)
+                continue
+            text = listed(need for needs in blocked.values() for need in needs)
+            if waited_s >= timeout_s:
+                raise Failure(
+                    f"{listed(pending)} not started: waited {timeout_s} s for {text}. Run 'weave compose-up' there, "
+                    "and then here again; 'docker compose up -d' starts without waiting"
+                )
+            if text != shown:
+                print_stderr(f"{listed(pending)}: waiting for {text}; you can interrupt this, and repeat it later")
+            time.sleep(POLL_S)
+            waited_s, shown = waited_s + POLL_S, text
+
+    def _blocked(self, pending: Sequence[str], *, is_late: bool) -> dict[str, list[str]]:
+        """Describe what each blocked service waits for."""
+        if not any(self.needs.values()):
+            return {}
+        try:
+            replicas, suffix = agent.replicas_with_jobs(self.project.name, self.me), ""
+        except AgentError as error:
+            # The agent may be restarting.
+            replicas, suffix = {}, f", which is unknown because {error}"
+        blocked = blocked_by(self.project, self.needs, pending, replicas, is_late=is_late)
+        return {name: [need.describe(replicas) + suffix for need in needs] for name, needs in blocked.items()}
+
+    def _up_to_date(self, services: Collection[str]) -> list[str]:
+        project = self.project
+        containers = [it for it in self.daemon.containers(project.name) if project.service_of(it) in services]
+        if not containers:
+            return []
+        hashes, images = self.compose.hashes(self.files, services), self.daemon.images(project)
+        return [name for name in services if is_up_to_date(project, name, containers, hashes, images.get(name))]
+
+    def _up(self, services: Sequence[str]) -> None:
+        project = self.project
+        needed = with_dependencies(project, services, self.needs)
+        containers = self.daemon.containers(project.name) if len(needed) > len(services) else []
+        done = {project.service_of(it) for it in containers if has_completed(project, it)} - set(services)
+        if done.isdisjoint(needed):
+            self.compose(self.files, "up", "--detach", *services)
+            return
+        # Compose would run those jobs again. With --no-deps, it would create containers without the label
+        # `depends_on`, which the agent reads.
+        self.compose(self.files, "up", "--no-start", *services)
+        rest = (name for name in needed if name not in done)
+        self.compose(self.files, "up", "--detach", "--no-deps", "--no-recreate", *rest)
+
+
+def await_services(daemon: Daemon, project: Project, services: Sequence[str], timeout_s: int) -> None:
+    """Return once all services are ready or completed at the same time. Raises: Failure."""
+    deadline_s, shown = time.monotonic() + timeout_s, ""
+    while True:
+        containers, now = daemon.containers(project.name), datetime.now(UTC)
+        verdicts = {name: verdict_of(project, name, containers, now) for name in services}
+        failed = [name for name in services if verdicts[name].progress is Progress.FAILED]
+        unready = failed or [name for name in services if verdicts[name].progress is Progress.PENDING]
+        if not unready:
+            print_stderr(f"ready or completed: {listed(services)}")
+            return
+        text = "; ".join(f"{name} {verdicts[name].reason}" for name in unready)
+        advice = f"Nothing was rolled back; see 'docker compose logs {' '.join(unready)}'"
+        if failed:
+            raise Failure(f"{text}. {advice}")
+        if time.monotonic() >= deadline_s:
+            raise Failure(f"not ready after {timeout_s} s: {text}. {advice}")
+        if text != shown:
+            print_stderr(f"waiting: {text}")
+        shown = text
+        time.sleep(POLL_S)

@@ -1,0 +1,197 @@
+"""Names the placed projects that lose their networks with weavenet, and leaves a script that runs each without it.
+
+`weave reset` calls this, and the removal of the Debian package runs it with `python -m`. A script needs only Docker, so
+it still works after the package is gone. It keeps the host's part of the placement, so that Compose never starts the
+service of another host here, without its data.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+
+from adapters.shared import declaration_line
+from adapters.shared.atomic_file import atomic_write
+from adapters.shared.command_line import Failure, print_stderr, warn
+from adapters.shared.docker.networks import NAMED_DRIVER
+from adapters.tools.compose import host_directory
+
+READABLE = 0o644
+SCRIPT = r"""
+set -eu
+fail() { echo "$project: $1" >&2; exit 1; }
+if weave status >/dev/null 2>&1; then
+    fail "weavenet is running again, so nothing was changed; run 'weave compose-up' in the project's directory"
+fi
+cd "$directory"
+settings=$(cat .env) || fail "the project is not placed in $PWD"
+case $settings in
+    *weave.yaml?"$host_file"*)
+        # Drop the file that selects weavenet's driver from COMPOSE_FILE. The copy keeps the owner and mode of .env.
+        file=$(realpath .env)
+        cp -p "$file" "$file.weave-tmp"
+        before=${settings%weave.yaml?"$host_file"*} after=${settings##*weave.yaml?"$host_file"}
+        printf '%s\n' "$before$host_file$after" >"$file.weave-tmp"
+        mv "$file.weave-tmp" "$file" ;;
+    *"$host_file"*) ;;
+    *) fail "$PWD/.env does not list $host_file, so the project is not placed in this directory" ;;
+esac
+unset COMPOSE_FILE
+compose() { docker compose --project-name "$project" "$@"; }
+config=$(compose config)
+enabled=$(compose config --services)
+running=$(docker ps --filter "label=com.docker.compose.project=$project" \
+    --filter label=com.docker.compose.oneoff=False --format '{{.Label "com.docker.compose.service"}}')
+compose stop
+
+exists() { docker network inspect "$1" >/dev/null 2>&1; }
+
+remove_if_ours() {
+    [ "$(docker network inspect --format '{{.Driver}}' "$1" 2>/dev/null)" = "$driver" ] || return 0
+    echo "removing the network $1; Docker may wait a minute for the missing plugin" >&2
+    for container in $(docker network inspect --format '{{range .Containers}}{{.Name}} {{end}}' "$1"); do
+        docker network disconnect --force "$1" "$container"
+    done
+    # Without the plugin, Docker may report an error although it has dropped the network.
+    docker network rm "$1" || ! exists "$1"
+}
+
+# Only the project that defines a network knows its options.
+restart_owner() {
+    waiting="${WEAVE_WAITING_PROJECTS:-} $project"
+    case "$waiting " in
+        *" $2 "*) fail "$2 and this project need each other's networks; create $1, then run this script again" ;;
+    esac
+    WEAVE_WAITING_PROJECTS="$waiting $2" sh "${host_file%/*}/$2.sh" </dev/null ||
+        fail "it stays stopped, because it needs the network $1 of $2; fix that project, then run this script again"
+}
+
+create_if_missing() {
+    if exists "$1"; then return 0; fi
+    for entry in $network_owners; do
+        if [ "${entry%%=*}" = "$1" ]; then restart_owner "$1" "${entry#*=}"; fi
+    done
+    exists "$1" || docker network create "$1"
+}
+
+# Compose prints its configuration in a fixed layout, in which the name of a network is its first key.
+printf '%s\n' "$config" | while IFS= read -r line; do
+    case $line in [!\ ]*) section=$line ;; esac
+    case $section$line in
+        "networks:    name: "*)
+            name=$(printf %s "${line#*: }" | tr -d '"')
+            remove_if_ours "$name" ;;
+        "networks:    external: true") create_if_missing "$name" ;;
+    esac
+done
+compose up --detach --force-recreate
+
+# `stop` also covers the services of inactive profiles, but `up` does not.
+restarted=" $(printf '%s ' $enabled)"
+for service in $running; do
+    case $restarted in *" $service "*) continue ;; esac
+    restarted="$restarted$service "
+    compose up --detach --force-recreate --no-deps "$service" || echo "$project: $service stays stopped" >&2
+done
+"""
+"""It follows the assignments of `_script`. Unlike `down`, recreating a container keeps its anonymous volumes."""
+
+
+def placed_projects() -> list[str]:
+    """Return the names of the projects that are placed on this host, except those whose script has run."""
+    names = sorted(path.stem for path in host_directory.HOST_DIRECTORY.glob("*.yaml"))
+    return [name for name in names if not _has_script_run(name)]
+
+
+def preview() -> str:
+    """Return the lines that `weave reset` prints before it changes anything; empty without a placed project."""
+    lines = [f"    {project} in {_directory_of(project) or 'an unknown directory'}\n" for project in placed_projects()]
+    if not lines:
+        return ""
+    return "".join(
+        (
+            "  Placed projects, which then cannot start until you run the script that the reset leaves for each:\n",
+            *lines,
+        )
+    )
+
+
+def leave_scripts() -> None:
+    """Write the script of each placed project, and print how to run it. Never fails."""
+    projects = placed_projects()
+    if not projects:
+        return
+    warn(
+        f"these Compose projects are placed on this host, and cannot start without weavenet: {', '.join(projects)}. "
+        "To restart this host's services on Docker's own networks, with their data but without the other hosts, run:"
+    )
+    owners = {network: project for project in projects for network in _networks_of(project)}
+    for project in projects:
+        path, directory = _script_file(project), _directory_of(project)
+        try:
+            atomic_write(path, _script(project, directory, owners).encode(errors="surrogateescape"), READABLE)
+        except OSError as error:
+            advice = "see 'Remove a placement without weavenet' in the manual"
+            warn(f"cannot write {path}: {error.strerror}; for {project}, {advice}")
+        else:
+            where = "" if directory else f"  # in the directory of {project}"
+            print_stderr(f"  sh {shlex.quote(str(path))}{where}")
+    print_stderr(
+        f"Keep {host_directory.HOST_DIRECTORY}, whose placements keep other hosts' services from starting here."
+    )
+
+
+def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> str:
+    variables = {
+        "project": project,
+        "directory": directory or ".",
+        "host_file": str(host_directory.host_file(project)),
+        "driver": NAMED_DRIVER,
+        "network_owners": " ".join(f"{network}={owner}" for network, owner in network_owners.items()),
+    }
+    assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
+    return f"#!/bin/sh\n# Restarts this host's services of a project on Docker's own networks.\n{assignments}{SCRIPT}"
+
+
+def _script_file(project: str) -> Path:
+    return host_directory.host_file(project).with_suffix(".sh")
+
+
+def _has_script_run(project: str) -> bool:
+    """Return whether the project's `.env` lists the host's file without the file that selects our driver."""
+    if not (directory := _directory_of(project)):
+        return False
+    try:
+        text = Path(directory, ".env").read_text(errors="replace")
+    except OSError:
+        return False
+    host_file = re.escape(str(host_directory.host_file(project)))
+    shared = re.escape(host_directory.SHARED.name)
+    return bool(re.search(host_file, text)) and not re.search(f"{shared}.{host_file}", text)
+
+
+def _directory_of(project: str) -> str:
+    """Return a project's directory; empty if its file is damaged, or was written by 0.11.0."""
+    # This import is slow, and most hosts have no project.
+    from adapters.tools.compose.files import read_applied
+
+    try:
+        applied = read_applied(project)
+    except (Failure, OSError):
+        return ""
+    return "" if applied is None else applied.directory
+
+
+def _networks_of(project: str) -> tuple[str, ...]:
+    """Return the networks that Compose creates for a project; none if its file does not say."""
+    try:
+        with host_directory.host_file(project).open("rb") as file:
+            return declaration_line.decode(project, file.readline(declaration_line.LINE_SIZE_MAX + 1)).networks
+    except OSError:
+        return ()
+
+
+if __name__ == "__main__":
+    leave_scripts()

@@ -1,0 +1,139 @@
+"""Gathers the `Situation` of a project from its files, Docker, the disk and the agent. It changes nothing."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.container import DockerContainer
+from adapters.shared.docker.storage import Directories, PathInspector, Volume
+from adapters.tools.compose import agent, identity
+from adapters.tools.compose.engine import Compose, Daemon
+from adapters.tools.compose.files import ENV, ProjectFiles, read_applied, read_claimed
+from adapters.tools.compose.origin import differing_services, invocation_of, is_placed
+from adapters.tools.compose.project import Project
+from adapters.tools.compose.situation import Host, Invocation, OtherStart, Situation
+from adapters.tools.compose.stored import Applied
+
+ALL_PROFILES = "--profile=*"
+
+
+def read_project(compose: Compose, files: Sequence[str]) -> Project:
+    """Return the project with all profiles, or with the active ones if they exclude each other. Raises: Failure."""
+    active = compose.config(files)
+    try:
+        return Project(compose.config(files, ALL_PROFILES), active=list(active.get("services") or ()))
+    except Failure:
+        return Project(active, is_partial=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Surveyor:
+    """Looks at one project, in whose directory the process is."""
+
+    compose: Compose
+    daemon: Daemon
+    files: ProjectFiles
+    project: Project
+
+    def situation(self, hosts: Sequence[Host]) -> Situation:
+        """Return the current state. Without hosts, the agent is not queried. Raises: Failure, AgentError."""
+        project, daemon, me = self.project, self.daemon, hosts[0].name if hosts else ""
+        network_names = [network.name for network in project.networks.values()]
+        containers = daemon.containers(project.name, network_names, os.getcwd())
+        volumes, applied = daemon.volumes(), read_applied(project.name)
+        sources = _paths_to_inspect(project, containers, volumes, applied)
+        inspect = PathInspector()
+        situation = Situation(
+            me=me,
+            hosts=hosts,
+            replicas=agent.all_replicas(project.name, hosts[0]) if hosts else {},
+            stored=self.files.stored,
+            stored_networks=self.files.stored_networks,
+            applied=applied,
+            containers=containers,
+            other_starts=list(self._other_starts(containers, is_first=applied is None)),
+            networks=daemon.networks(),
+            volumes=volumes,
+            images=daemon.images(project),
+            paths={source: inspect(source) for source in dict.fromkeys(sources) if source},
+            directories=Directories(os.getcwd(), os.path.realpath(daemon.info.directory)),
+            claims=agent.claims(project.name) if hosts else (),
+            claimed=read_claimed(project.name),
+        )
+        return identity.translated(project, situation) if hosts else situation
+
+    def _other_starts(self, containers: Sequence[DockerContainer], *, is_first: bool) -> Iterator[OtherStart]:
+        project = self.project
+        groups: dict[Invocation, list[DockerContainer]] = {}
+        for container in containers:
+            groups.setdefault(invocation_of(container), []).append(container)
+        has_containers = any(map(project.service_of, containers))
+        for invocation, members in groups.items():
+            if is_placed(invocation):
+                continue
+            if invocation.project == project.name:
+                # After the conversion, a service that the files lack is merely an orphan.
+                members = [it for it in members if is_first or project.service_of(it) in project.services]
+                yield from self._compare(invocation, [it for it in members if project.service_of(it)])
+            elif is_first and not has_containers and os.path.realpath(invocation.directory or "/") == os.getcwd():
+                services = {container.compose_service for container in members}
+                if common := tuple(name for name in project.services if name in services):
+                    yield OtherStart(invocation, common)
+
+    def _compare(self, invocation: Invocation, containers: Sequence[DockerContainer]) -> Iterator[OtherStart]:
+        """Yield the services that would change, if other files or variables have created their containers."""
+        files = tuple(name for name in invocation.files if os.path.isfile(name) and not self.files.is_replaced(name))
+        env_files = tuple(name for name in invocation.env_files if os.path.isfile(name))
+        if not containers or not files:
+            # The directory may have moved. The mounts are still compared.
+            return
+        has_other_files = self._has_other_files(invocation, files, containers)
+        if not has_other_files and _real(env_files) in ([], _real([str(ENV)])):
+            return
+        services = list(dict.fromkeys(map(self.project.service_of, containers)))
+        options = [f"--project-name={invocation.project}", f"--project-directory={invocation.directory}"]
+        options += (*(f"--file={name}" for name in files), *(f"--env-file={name}" for name in env_files))
+        try:
+            started = Project(self.compose.config((), *options, *([] if self.project.is_partial else [ALL_PROFILES])))
+            changed = differing_services(self.project, started, services)
+        except Failure:
+            # They have needed a variable of the shell, or have been edited since.
+            changed = tuple(services)
+        if changed:
+            real = replace(invocation, directory=os.path.realpath(invocation.directory))
+            yield OtherStart(replace(real, files=tuple(_real(files)), env_files=env_files), changed, has_other_files)
+
+    def _has_other_files(
+        self, invocation: Invocation, existing: Sequence[str], containers: Sequence[DockerContainer]
+    ) -> bool:
+        used, own = _real(existing), _real(self.files.own)
+        if used != [name for name in own if name in used]:
+            return True
+        if not all(map(os.path.isfile, invocation.files)):
+            # One of the user's files may be the missing one under a new name.
+            return False
+        # A file that existed at the start was left out on purpose, such as an override for development.
+        created_s = min(datetime.fromisoformat(container.created_at).timestamp() for container in containers)
+        return any(os.stat(name).st_mtime < created_s for name in own if name not in used)
+
+
+def _paths_to_inspect(
+    project: Project, containers: Sequence[DockerContainer], volumes: Mapping[str, Volume], applied: Applied | None
+) -> Iterator[str]:
+    own = [container for container in containers if project.service_of(container)]
+    mounts = [mount for _, mount in project.mounts()] + [mount for container in own for mount in container.mounts]
+    yield from (mount.source for mount in mounts if mount.kind == "bind")
+    for known in (project.volumes, volumes):
+        yield from (known[mount.name].directory for mount in mounts if mount.name in known)
+    yield from (invocation_of(container).directory for container in own)
+    if applied and applied.data:
+        records = (applied.data[name] for name in applied.here if name in applied.data)
+        yield from (source for record in records for source in record.storage if os.path.isabs(source))
+
+
+def _real(paths: Sequence[str]) -> list[str]:
+    return [os.path.realpath(path) for path in paths]

@@ -1,0 +1,50 @@
+"""Tests which dependencies on other hosts `weave compose-up` waits for."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.tools.compose.dependencies import Need, needs_of, why_unobservable, with_dependencies
+from adapters.tools.compose.project import COMPLETED
+from adapters.tools.compose.situation import Host, Replica
+from tests.unit.adapters.tools.compose.situations import HOSTS, plan, shop
+
+OLD_HOST = Host("b", is_connected=True, version="0.9.0", peer="7e:00:00:00:00:0b")
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_required", "met"),
+    [
+        ("service_started", True, "starting ready unhealthy completed"),
+        ("service_healthy", True, "ready"),
+        (COMPLETED, True, "completed"),
+        ("service_healthy", False, "ready unhealthy completed stopped unreachable"),
+        (COMPLETED, False, "completed stopped unreachable"),
+    ],
+)
+def test_conditions_are_met_only_on_the_chosen_hosts(condition: str, is_required: bool, met: str) -> None:
+    need = Need("db", ["b"], condition, is_required)
+    states = ("starting", "ready", "unhealthy", "completed", "stopped", "unreachable")
+    assert [state for state in states if need.is_met({"db": [Replica("b", "db", state)]})] == met.split()
+    assert need.is_met({"db": [Replica("c", "db", met.split()[0])]}) != is_required
+
+
+def test_nothing_waits_for_what_no_host_reports() -> None:
+    need = Need("db", ["b"], COMPLETED, True)
+    assert not why_unobservable(shop(), need, ["default"], HOSTS)
+    assert "no network" in why_unobservable(shop(), need, [], HOSTS)
+    assert "0.9.0" in why_unobservable(shop(), need, ["default"], [OLD_HOST])
+    assert "no replicas" in why_unobservable(shop(db={"scale": 0}), need, ["default"], HOSTS)
+
+
+@pytest.mark.parametrize("need", [Need("db", ["b"], "service_healthy", True), Need("db", ["c"], COMPLETED, True)])
+def test_a_host_of_0_9_0_hides_only_its_own_jobs(need: Need) -> None:
+    assert not why_unobservable(shop(), need, ["default"], [OLD_HOST])
+
+
+def test_dependencies_on_this_host_are_left_to_compose() -> None:
+    depends_on = {name: {"condition": COMPLETED} for name in ("db", "cache", "inactive")}
+    project = shop(web={"depends_on": depends_on}, cache={})
+    applied = plan("b=db a", project).contents.applied
+    assert needs_of(project, applied, "web") == [Need("db", ["b"], COMPLETED, True)]
+    assert with_dependencies(project, ["web"], applied.here) == ["web", "cache"]

@@ -1,0 +1,111 @@
+"""Tests the script that a reset leaves for a placed project, with programs that record their calls.
+
+`tests/docker/versions/test_uninstall.py` runs it with Docker.
+"""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from adapters.tools.compose import files, host_directory, stranded_projects
+from adapters.tools.compose.config import to_yaml
+from adapters.tools.compose.stored import APPLIED_KEY, Applied, applied_fields
+
+DOCKER = """echo "$*" >>"$(dirname "$0")/calls"
+case $* in
+    *config) printf 'name: shop\\nnetworks:\\n  default:\\n    name: shop_default\\n'
+        printf '  proxy:\\n    name: "80"\\n    external: true\\n'
+        printf 'volumes:\\n  data:\\n    name: data\\n    external: true\\n' ;;
+    *"config --services") printf 'db\\nweb\\n' ;;
+    ps*) cat "$(dirname "$0")/running" 2>/dev/null || : ;;
+    *Driver*shop_default) echo weavenet ;;
+    "network inspect 80") exit 1 ;;
+esac"""
+
+
+@pytest.fixture
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    for module in (files, host_directory):
+        monkeypatch.setattr(module, "HOST_DIRECTORY", tmp_path)
+    directory = tmp_path / "anna's shop"
+    directory.mkdir()
+    applied = Applied("home", {"db": ["home"]}, {}, {}, str(directory))
+    (tmp_path / "shop.yaml").write_text(to_yaml({APPLIED_KEY: applied_fields(applied)}))
+    (directory / ".env").write_text(f"WORD=secret\nCOMPOSE_FILE=compose.yaml:weave.yaml:{tmp_path}/shop.yaml\n")
+    return directory
+
+
+def run_script(directory: Path, *, is_agent_running: bool) -> int:
+    for name, body in (("weave", f"exit {int(not is_agent_running)}"), ("docker", DOCKER)):
+        (directory / name).write_text(f"#!/bin/sh\n{body}\n")
+        (directory / name).chmod(0o755)
+    return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
+
+
+def changes(directory: Path) -> list[str]:
+    calls = (directory / "calls").read_text().splitlines()
+    return [call for call in calls if not {"inspect", "config", "ps"} & set(call.split())]
+
+
+def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
+    project: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    stranded_projects.leave_scripts()
+    message = capsys.readouterr().err
+    assert "cannot start without weavenet: shop." in message
+    assert f"\n  sh {tmp_path}/shop.sh\n" in message
+    assert run_script(tmp_path, is_agent_running=False) == 0
+    assert (project / ".env").read_text() == f"WORD=secret\nCOMPOSE_FILE=compose.yaml:{tmp_path}/shop.yaml\n"
+    assert changes(tmp_path) == [
+        "compose --project-name shop stop",
+        "network rm shop_default",
+        "network create 80",
+        "compose --project-name shop up --detach --force-recreate",
+    ]
+    stranded_projects.leave_scripts()
+    assert capsys.readouterr().err == ""
+
+
+def test_the_script_restarts_a_running_service_of_a_profile(project: Path, tmp_path: Path) -> None:
+    (tmp_path / "running").write_text("db\nadmin\nadmin\n")
+    stranded_projects.leave_scripts()
+    assert run_script(tmp_path, is_agent_running=False) == 0
+    assert changes(tmp_path)[-2:] == [
+        "compose --project-name shop up --detach --force-recreate",
+        "compose --project-name shop up --detach --force-recreate --no-deps admin",
+    ]
+
+
+@pytest.mark.parametrize("is_cycle", [False, True])
+def test_the_script_first_runs_that_of_the_project_whose_network_it_needs(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_cycle: bool
+) -> None:
+    (tmp_path / "web.yaml").touch()
+    monkeypatch.setattr(stranded_projects, "_networks_of", lambda name: ("80",) if name == "web" else ())
+    stranded_projects.leave_scripts()
+    (tmp_path / "web.sh").write_text(f"sh {tmp_path}/shop.sh" if is_cycle else "docker start web")
+    assert run_script(tmp_path, is_agent_running=False) == int(is_cycle)
+    last = ["start web", "network create 80", "compose --project-name shop up --detach --force-recreate"]
+    assert (changes(tmp_path)[-3:] == last) != is_cycle
+
+
+@pytest.mark.parametrize("is_agent_running", [True, False], ids=["launched again", "no longer placed"])
+def test_an_outdated_script_changes_nothing(project: Path, tmp_path: Path, is_agent_running: bool) -> None:
+    stranded_projects.leave_scripts()
+    if not is_agent_running:
+        (project / ".env").write_text("WORD=secret\n")
+    before = (project / ".env").read_text()
+    assert run_script(tmp_path, is_agent_running=is_agent_running) == 1
+    assert (project / ".env").read_text() == before
+    assert not (tmp_path / "calls").exists()
+
+
+def test_a_script_that_cannot_be_written_does_not_stop_the_reset(
+    project: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "shop.sh").mkdir()
+    stranded_projects.leave_scripts()
+    assert "see 'Remove a placement without weavenet'" in capsys.readouterr().err

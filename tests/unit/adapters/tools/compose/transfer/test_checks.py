@@ -1,0 +1,294 @@
+"""What both hosts of a transfer decide before a service stops. It moves from `a` to `b`."""
+
+from __future__ import annotations
+
+import copy
+from dataclasses import dataclass, replace
+
+import pytest
+
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.container import State
+from adapters.shared.docker.storage import HostPath, Volume
+from adapters.tools.compose.data import Storage
+from adapters.tools.compose.engine import parse_image
+from adapters.tools.compose.plan import Request, plan_up
+from adapters.tools.compose.project import Project
+from adapters.tools.compose.risks import Risk
+from adapters.tools.compose.situation import Image
+from adapters.tools.compose.steps import StopServices
+from adapters.tools.compose.transfer.acceptance import Action, Arrival, plan_arrival
+from adapters.tools.compose.transfer.checks import Side, identify
+from adapters.tools.compose.transfer.comparison import differences, refuse_differences, settings_of
+from adapters.tools.compose.transfer.messages import Hello, Offer, Settings
+from adapters.tools.compose.transfer.offer import Departure, plan_departure
+from adapters.tools.compose.transfer.stopping import killed
+from adapters.tools.compose.transfer.storage import Content, Inspection
+from adapters.tools.compose.transfer.unfinished import is_still_needed
+from tests.unit.adapters.tools.compose.situations import (
+    HOSTS,
+    NAMED,
+    PATHS,
+    after,
+    bind,
+    container,
+    on,
+    plan,
+    shop,
+    situation,
+    with_files,
+)
+
+A, B, C = HOSTS
+FILES = Inspection(Content.DIRECTORY, size_bytes=5_000_000, free_bytes=9_000_000, inode="1")
+OTHER_FILES, NOTHING = replace(FILES, inode="2"), Inspection(Content.MISSING, free_bytes=9_000_000)
+DB = container("db", volume="shop_data")._replace(image_name="db", image="build1")
+SECOND = {"type": "bind", "source": "/srv/db", "target": "/second"}
+CONFIGURED = shop(db={"volumes": [NAMED, SECOND | {"read_only": True}]})
+
+
+@dataclass
+class FakeReader:
+    inspection: Inspection
+    contents: str = "same"
+
+    def inspect(self, _storage: Storage) -> Inspection:
+        return self.inspection
+
+    def digest(self, _storage: Storage) -> str:
+        return self.contents
+
+
+def side(hosts: list, project: Project | None, existing: tuple[str, ...], **fields: object) -> Side:
+    project = project or shop()
+    paths = PATHS | {path: HostPath(path) for path in ("/shop", "/srv/db/wal")}
+    known = situation(
+        **{"me": hosts[0].name, "hosts": hosts, "images": {"db": Image("build1")}, "paths": paths} | fields
+    )
+    planned = plan_up(project, known, Request(["b", "a=web"]))
+    return Side(project, known, planned, hosts[1], None, known.containers, existing, "x86_64")
+
+
+def depart(project: Project | None = None, disk: Inspection = FILES, **fields: object) -> Departure:
+    source = side([A, B, C], project, ("/srv/db",), **{"containers": [DB]} | fields)
+    return plan_departure(source, FakeReader(disk), "the command")
+
+
+def arrive(
+    project: Project | None = None,
+    disk: Inspection = NOTHING,
+    offer: Offer | None = None,
+    settings: Settings | None = None,
+    **fields: object,
+) -> Arrival:
+    target = side([B, A, C], project, (), **fields)
+    return plan_arrival(target, FakeReader(disk), offer or depart().offer, settings or Settings(), sets_aside=False)
+
+
+def settings(project: Project, variables: dict | None = None, disk: Inspection = FILES, **fields: object) -> Settings:
+    source = side([A, B, C], project, (), containers=[DB], **fields)
+    return settings_of(source, FakeReader(disk), depart(project), variables or {}, {"db": ("layer",)})
+
+
+def db_with(**fields: object) -> Project:
+    return shop(db={"volumes": [NAMED]} | fields)
+
+
+def with_second(source: str) -> Project:
+    return shop(db={"volumes": [NAMED, SECOND, SECOND | {"source": source, "target": "/third"}]})
+
+
+BACKUP = container("backup", "other", volume="shop_data")
+PUBLISHER = container("proxy", "other")._replace(published_ports={"80/tcp": ("5432",)})
+REFUSALS = {
+    "connected a to itself": lambda: identify(Hello(A.peer, "shop"), "shop", HOSTS),
+    "no member of this network": lambda: identify(Hello("stranger", "shop"), "shop", HOSTS),
+    "has the project blog, not shop": lambda: identify(Hello(B.peer, "blog"), "shop", HOSTS),
+    "moves no data from a to b": lambda: depart(**after("b a=web")),
+    "c may have newer data": lambda: depart(**on("c")),
+    "does not have the volume shop_data": lambda: depart(disk=NOTHING),
+    "also in use by other-backup-1": lambda: depart(containers=[DB, BACKUP]),
+    "each have their own data": lambda: depart(containers=[DB, container("db", volume="e" * 64)]),
+    "contains the project itself": lambda: depart(with_second("/shop")),
+    "/srv/db/wal is nested in the directory /srv/db": lambda: depart(with_second("/srv/db/wal")),
+    "nested mount at /srv/db/nas": lambda: depart(disk=replace(FILES, inner_mounts=("/srv/db/nas",))),
+    "c may have newer data of db": lambda: arrive(**on("c", state="unreachable")),
+    "b already has db": lambda: arrive(containers=[DB]),
+    "has the image db:2 here, and db on a": lambda: arrive(shop(db={"volumes": [NAMED], "image": "db:2"})),
+    "would not start here": lambda: arrive(Project(shop().config, active=["web"])),
+    "mounts no data at /data here": lambda: arrive(shop(db={})),
+    "mounts data at /second only here": lambda: arrive(shop(db={"volumes": [NAMED, SECOND]})),
+    "/srv/db, which is missing here": lambda: arrive(CONFIGURED, offer=depart(CONFIGURED).offer),
+    "port 5432, which other-proxy-1 has": lambda: arrive(
+        shop(db={"volumes": [NAMED], "ports": [{"published": "5432"}]}), containers=[PUBLISHER]
+    ),
+    "is in use by other-backup-1": lambda: arrive(containers=[BACKUP]),
+    "has driver options": lambda: arrive(shop(volume={"driver_opts": {"type": "ext4", "device": "/dev/sdb"}})),
+    "on a disk that a shares": lambda: arrive(shop(db=bind("/srv/db")), FILES),
+    "5.0 MB are needed, and 4.0 MB are free": lambda: arrive(disk=replace(NOTHING, free_bytes=4_000_000)),
+}
+
+
+@pytest.mark.parametrize("message", REFUSALS)
+def test_a_move_that_cannot_work_is_refused(message: str) -> None:
+    with pytest.raises(Failure, match=message):
+        REFUSALS[message]()
+
+
+def test_existing_files_are_refused() -> None:
+    with pytest.raises(Failure, match="add --set-aside"):
+        arrive(disk=OTHER_FILES)
+
+
+def test_the_targets_own_files_decide_where_data_goes() -> None:
+    (slot,) = arrive(shop(db=bind("/srv/media"))).slots
+    assert (slot.storage.source, slot.action) == ("/srv/media", Action.CREATE)
+
+
+def test_another_build_or_architecture_only_gets_a_warning() -> None:
+    assert arrive(shop(db={"volumes": [NAMED], "image": "docker.io/library/db:latest"})).warnings == []
+    offer = replace(depart().offer, architecture="aarch64")
+    architecture, build = arrive(offer=offer, images={"db": Image("build2")}).warnings
+    assert "a has aarch64" in architecture
+    assert "another build" in build
+
+
+@pytest.mark.parametrize(("layers", "warnings"), [(("layer",), 0), (("another",), 1)])
+def test_one_image_may_have_another_id_in_dockers_other_store(layers: tuple[str, ...], warnings: int) -> None:
+    assert len(arrive(settings=settings(shop()), images={"db": Image("build2", (), layers)}).warnings) == warnings
+
+
+def test_an_images_volume_has_the_path_at_which_docker_mounts_it() -> None:
+    image = parse_image({"Id": "1", "Config": {"Volumes": {"/data/": {}}}, "RootFS": {"Layers": ["layer"]}})
+    assert image == Image("1", ("/data",), ("layer",))
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "names"),
+    [
+        ({}, {"command": ["secret"]}, "command"),
+        ({"command": ["a", "b"]}, {"command": ["a b"]}, "command"),
+        ({"entrypoint": None}, {"entrypoint": []}, "entrypoint"),
+        ({"environment": {"A": "secret", "B": "1"}}, {"environment": {"A": "", "B": "1"}}, "variable A"),
+        ({"environment": {"A": "secret"}}, {"environment": {"B": "secret"}}, "variable A, variable B"),
+        ({"command": None, "environment": {"A": None}}, {}, ""),
+        ({"environment": {"COMPOSE_FILE": "compose.yaml:weave.yaml"}}, {}, ""),
+        ({"ports": [{"published": "80"}]}, {"ports": [{"published": "81", "host_ip": "::1"}], **bind("/srv/db")}, ""),
+    ],
+)
+def test_other_settings_are_named_without_their_values(source: dict, target: dict, names: str) -> None:
+    sent = settings(db_with(**source))
+    text = "".join(differences(db_with(**target), sent, {}, "b"))
+    assert text.partition("(")[2].partition(")")[0] == names
+    assert "secret" not in f"{sent} {text}"
+
+
+@pytest.mark.parametrize(
+    ("in_env_file", "on_target", "is_lacking"),
+    [
+        ("", "", True),
+        ("default", "", True),
+        ("default", "default", True),
+        ("", "own", False),
+        ("default", "own", False),
+    ],
+)
+def test_the_target_needs_each_variable_of_the_shell(in_env_file: str, on_target: str, is_lacking: bool) -> None:
+    reasons = differences(shop(), settings(shop(), {"DATA": in_env_file}), {"DATA": on_target}, "b")
+    assert ["takes DATA from your shell" in reason for reason in reasons] == [True] * is_lacking
+
+
+@pytest.mark.parametrize("risks", [[], [Risk("web would lose its data")]])
+def test_force_overrides_differences_and_is_advised_only_if_it_overrides_nothing_else(risks: list[Risk]) -> None:
+    planned = replace(plan("a"), risks=risks)
+    refuse_differences(["db differs"], planned, Request(is_forced=True))
+    with pytest.raises(Failure, match="db differs") as refusal:
+        refuse_differences(["db differs"], planned, Request())
+    assert ("--force" in str(refusal.value)) == (not risks)
+
+
+LIBRARY = db_with(volumes=[NAMED, SECOND | {"source": "/srv/media", "read_only": True}])
+READS_SENT_VOLUME = db_with(volumes=[NAMED, NAMED | {"target": "/second", "read_only": True}])
+
+
+@pytest.mark.parametrize(
+    ("on_source", "target", "on_target", "text"),
+    [
+        (with_files("/srv/media"), LIBRARY, {}, "the directory /srv/media has no files on b"),
+        (with_files("/srv/media"), shop(), {}, "b mounts nothing there"),
+        (with_files("/srv/media"), LIBRARY, with_files("/srv/media"), ""),
+        (
+            with_files("/srv/media"),
+            db_with(volumes=[NAMED, SECOND | {"source": "/mnt/nas", "read_only": True}]),
+            {},
+            "",
+        ),
+        ({}, LIBRARY, {}, ""),
+    ],
+)
+def test_a_read_only_directory_with_files_only_on_the_source_is_named(
+    on_source: dict, target: Project, on_target: dict, text: str
+) -> None:
+    warnings = arrive(target, settings=settings(LIBRARY, **on_source), **on_target).warnings
+    assert [text in warning for warning in warnings] == [True] * bool(text)
+
+
+@pytest.mark.parametrize(("content", "warnings"), [(Content.DIRECTORY, 1), (Content.EMPTY, 0)])
+def test_a_read_only_volume_with_files_is_named_unless_it_is_sent(content: Content, warnings: int) -> None:
+    config = copy.deepcopy(READS_SENT_VOLUME.config)
+    config["services"]["db"]["volumes"][1]["source"] = "films"
+    config["volumes"]["films"] = {"name": "films"}
+    project = Project(config)
+    volumes = {name: Volume(name) for name in ("shop_data", "films")}
+    assert (
+        len(arrive(project, settings=settings(project, disk=Inspection(content), volumes=volumes)).warnings) == warnings
+    )
+    assert arrive(READS_SENT_VOLUME, settings=settings(READS_SENT_VOLUME, volumes=volumes)).warnings == []
+
+
+def test_the_image_that_has_written_the_data_counts_after_an_edit() -> None:
+    assert depart(shop(db={"volumes": [NAMED], "image": "db:2"})).offer.services[0].image == "db"
+
+
+@pytest.mark.parametrize(("grace_period_s", "timeout_s"), [(None, 60), (0, 0), (5, 5), (300, 300)])
+def test_a_service_with_data_gets_a_minute_unless_it_sets_its_own_time(grace_period_s: int, timeout_s: int) -> None:
+    assert depart(containers=[DB._replace(stop_timeout_s=grace_period_s)]).stops == [StopServices(["db"], timeout_s)]
+
+
+def test_a_sidecar_stops_first_and_gets_the_usual_time() -> None:
+    project = shop(sidecar={"pid": "service:db", "depends_on": {"db": {"condition": "service_started"}}})
+    assert depart(project).stops == [StopServices(["sidecar"], 10), StopServices(["db"], 60)]
+
+
+@pytest.mark.parametrize(
+    ("was_running", "status", "stop_signal", "is_named"),
+    [(True, 137, "", True), (True, 143, "", False), (False, 137, "", False), (True, 137, "SIGKILL", False)],
+)
+def test_only_a_container_that_the_move_had_to_kill_is_named(
+    was_running: bool, status: int, stop_signal: str, is_named: bool
+) -> None:
+    record = depart(containers=[DB._replace(state=State(is_running=was_running))]).record
+    stopped = DB._replace(state=State(exit_code=status), stop_signal=stop_signal)
+    assert killed(record, [stopped]) == ["shop-db-1"] * is_named
+
+
+def test_a_detached_anonymous_volume_is_named_and_the_rest_is_sent() -> None:
+    project = shop(db={"volumes": [NAMED, {"type": "volume", "target": "/cache"}]})
+    departure = depart(project, containers=[], **after("a", project))
+    assert [storage.source for storage in departure.storage] == ["shop_data"]
+    assert "/cache is not copied" in departure.warnings[0]
+    assert arrive(project, offer=departure.offer).wanted == (0,)
+
+
+@pytest.mark.parametrize(
+    ("before", "words", "state", "is_needed"),
+    [
+        ("b a=", "b a=", "stopped", True),
+        ("b a=", "b a=", "ready", False),
+        ("b a=", "a", "stopped", False),
+        ("a", "a", "stopped", False),
+    ],
+)
+def test_a_record_stays_while_the_service_may_run_nowhere(before: str, words: str, state: str, is_needed: bool) -> None:
+    fields = after(before) | on("b", state=state, peer=B.peer)
+    assert is_still_needed(depart().record, plan(words, **fields), situation(**fields)) is is_needed

@@ -1,0 +1,32 @@
+"""Tests what `weave import` finds before it changes a host."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+from adapters.shared.weave_net.report import parse_report
+from adapters.tools.migration import checklist
+
+RECORDED = Path(__file__).parents[4] / "docker/weave_net/report-host2.json"
+
+
+def recorded() -> dict:
+    return json.loads(RECORDED.read_text())
+
+
+def test_first_host_names_the_hosts_that_the_gateway_cannot_serve() -> None:
+    report = parse_report(recorded())
+    host2, host1, host3 = report.peers
+    assert (checklist.indirect_peers(report), list(checklist.notes(report, (), is_first=True))) == ([], [])
+    chain = replace(report, connections=tuple(conn for conn in report.connections if conn.target != host3.name))
+    assert checklist.indirect_peers(chain) == [host3]
+    off = replace(report, peers=(host2, host1, replace(host3, is_connected=False)))
+    (note,) = checklist.notes(off, (), is_first=True)
+    assert "unreachable: host3" in note
+
+
+def test_subnets_that_only_this_host_owns_are_named() -> None:
+    cidrs = ("10.44.0.0/12", "10.44.1.1/24", "10.2.1.1/24")
+    assert checklist.exclusive_subnets(parse_report(recorded()), cidrs) == ["10.44.1.0/24"]
