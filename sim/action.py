@@ -19,7 +19,7 @@ from dataclasses import dataclass, fields
 from enum import Enum
 from typing import Any, ClassVar, NewType, get_args, get_type_hints
 
-from core.formats.lists import abridged
+from core.wording.lists import abridged
 
 HostIndex = NewType("HostIndex", int)
 """The index of a host in its scenario, starting at 0."""

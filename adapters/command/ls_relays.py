@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from adapters.command.host_list import fetch_carried_pairs
 from adapters.shared.agent_client import RouteNotFound
-from core.formats.lists import abridged
+from core.wording.lists import abridged
 
 PAIRS_MAX = 10
 """The pairs that are named. A server with 30 homes relays 435."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from core.formats.lists import first_items
+from core.wording.lists import first_items
 
 LINES_MAX = 100
 """Longer output is summarised."""

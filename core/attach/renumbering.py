@@ -23,13 +23,13 @@ from core.facts.types import AddressRecord, AttachmentRecord, InterfaceRecord, L
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.allocation.leases import RemoteLeases
 from core.ipam.allocation.pending_allocations import Callback
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Address, Cidr, PeerName, address_text
+from core.wording.peer_names import PeerLabels
 
 
 class Renumbering(Component):

@@ -15,9 +15,9 @@ from core.context import Context
 from core.facts.derived import Index, Memo
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
-from core.formats.lists import first_items
 from core.ipam.ring.owned_ranges import Range
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of
+from core.wording.lists import first_items
 
 SHOWN_MAX = 3
 """Containers that the warning names."""

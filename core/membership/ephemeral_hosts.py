@@ -17,7 +17,6 @@ from core.facts.priorities import Priority
 from core.facts.removed_peers import Position, position
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord
 from core.ipam.allocation.allocator import Allocator
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import required_voters
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS, removal_caveat
 from core.mesh.connections.reauthentication import JUMP_MS
@@ -25,6 +24,7 @@ from core.mesh.connections.sessions import HEARTBEAT_MS, SILENCE_MS
 from core.mesh.ephemeral_peers import is_ephemeral, timeout_of
 from core.mesh.mesh import Mesh
 from core.types import PeerName
+from core.wording.peer_names import PeerLabels
 
 TIMER = "ephemeral/check"
 CHECK_MS = 10_000

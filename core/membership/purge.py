@@ -27,7 +27,6 @@ from core.facts.removed_peers import is_obsolete, position
 from core.facts.types import ForgottenRecord, HomeRecord, PeerRecord, PurgedRecord, RetiredRecord, gone, put
 from core.formats.versions import version_numbers
 from core.ipam.allocation.allocator import Allocator
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.ipam.ring.owned_ranges import Space
@@ -37,6 +36,7 @@ from core.membership.inheritance import facts_of, inherited_facts, superseded_cl
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName
+from core.wording.peer_names import PeerLabels
 from crdt.fact import FACT_BODY_SIZE_MAX, size_of
 
 TIMER = "purge/check"

@@ -12,12 +12,12 @@ from core.containers.index import by_holder
 from core.context import Context
 from core.defaults import ENDPOINT, SHORT_ID_SIZE
 from core.facts.types import ContainerRecord
-from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
-from core.ipam.peer_names import PeerLabels
 from core.networks.claims import Claim
 from core.types import address_text
+from core.wording.lists import abridged
+from core.wording.peer_names import PeerLabels
 
 K = TypeVar("K")
 SHOWN_MAX = 5

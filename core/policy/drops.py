@@ -5,13 +5,13 @@ from __future__ import annotations
 from core.context import Context
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
-from core.formats.lists import abridged
 from core.kernel.policy_objects import NO_SET, DropReason, PolicyDrop
 from core.policy.compiler import Tables
 from core.policy.explain import title_at
 from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
 from core.policy.model import PROTOCOLS
 from core.types import PeerName, address_of
+from core.wording.lists import abridged
 
 NAMES = {number: name.lower() for name, number in PROTOCOLS.items()} | {1: "icmp", 2: "igmp", 58: "icmpv6"}
 POLICIES_SHOWN = 3

@@ -16,12 +16,12 @@ from core.context import Context
 from core.defaults import COMPOSE_PROJECT, COMPOSE_SERVICE
 from core.facts.keys import project_key, workload_key
 from core.facts.types import ContainerRecord, LocalContainerRecord, ProjectRecord, WorkloadRecord
-from core.ipam.peer_names import PeerLabels
 from core.policy.budget import Budget, BudgetSpent
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import WorkloadId, only_value
 from core.policy.model import NAMESPACE_LABEL, Policy, Selector, Workloads
 from core.types import PeerName, cidr_of
+from core.wording.peer_names import PeerLabels
 
 STEPS_MAX = 600_000
 """The budget of one `Selection`."""

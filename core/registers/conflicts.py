@@ -10,11 +10,11 @@ from core.facts.definitions import name_of, title_of
 from core.facts.keys import POLICY_PREFIX
 from core.facts.record_register import Definition, RecordRegister, value_of
 from core.facts.types import PolicyRecord
-from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.services.command_text import command_of
 from core.types import PeerName, utc_text
+from core.wording.lists import abridged
 
 NAMED_MAX = 3
 """The losing versions that a warning names."""

@@ -12,10 +12,10 @@ from core.facts.definitions import change_for, is_valid
 from core.facts.derived import Index
 from core.facts.record_register import Definition, RecordRegister
 from core.facts.types import PolicyRecord, ServiceRecord
-from core.ipam.peer_names import PeerLabels
 from core.log_level import LogLevel
 from core.registers.conflicts import Conflict, conflict_of
 from core.types import PeerName
+from core.wording.peer_names import PeerLabels
 from crdt.fact import Change, size_of
 from crdt.register import Register, Write
 from crdt.register_compatibility import raised_winner

@@ -10,13 +10,13 @@ from functools import cached_property
 
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, ServiceRecord
-from core.ipam.peer_names import PeerLabels
 from core.kernel.plan import EXPOSED
 from core.mesh.connections.peer_locations import GLOBAL_IPV6
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.services.registry import IMPORT, ServiceRegistry, targets_of
 from core.services.target import Target
 from core.types import Address, PeerName, address_of, is_v4
+from core.wording.peer_names import PeerLabels
 
 DOCKER_BRIDGE_ADDRESS = address_of("172.17.0.1")
 """By default, every Docker host has this address, so none publishes it."""

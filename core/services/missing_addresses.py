@@ -13,9 +13,9 @@ from itertools import islice
 from core.attach.exposure import host_addresses
 from core.context import Context
 from core.facts.types import EndpointRecord
-from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName, Subnet
+from core.wording.peer_names import PeerLabels
 
 NOTES_MAX = 3
 """Subnets that are named for one export."""

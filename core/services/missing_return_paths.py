@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from core.context import Context
 from core.facts.types import EndpointRecord
-from core.ipam.peer_names import PeerLabels
 from core.services.return_paths import gateway_of, has_return_path
 from core.types import Address, Cidr, PeerName, is_v4
+from core.wording.peer_names import PeerLabels
 
 PathFailures = Mapping[tuple[Address, PeerName], str]
 """Why return paths of local endpoints do not work, by the endpoint's address and the exporting host."""

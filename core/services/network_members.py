@@ -12,10 +12,10 @@ from core.context import Context
 from core.facts.keys import joined_key, peer_key
 from core.facts.removed_peers import departed_peers
 from core.facts.types import AttachmentRecord, JoinedRecord, PeerRecord
-from core.ipam.peer_names import PeerLabels
 from core.networks.claims import overlaps
 from core.ordered_set import OrderedSet
 from core.types import PeerName, Subnet
+from core.wording.peer_names import PeerLabels
 
 LAST_VERSION_WITHOUT = (0, 10, 0)
 """The last version whose hosts cannot join a named network."""

@@ -14,7 +14,6 @@ from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
 from core.facts.keys import labels_key, peer_key
 from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
-from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
@@ -22,6 +21,7 @@ from core.policy.bypass import networks_text, remedy, selected_with_bypass
 from core.policy.compiler import Tables
 from core.policy.proxied_clients import open_to_proxy
 from core.types import PeerName
+from core.wording.lists import abridged_set
 
 IMAGE, LABEL = "image", "label"
 Trait = tuple[str, str, str]

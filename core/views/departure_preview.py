@@ -11,9 +11,7 @@ from functools import cached_property
 
 from core.containers.claim_facts import claims_in_force
 from core.effects import Refusal
-from core.formats.lists import abridged_set, first_items
 from core.ipam.address_range import amount
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import has_left, required_voters
 from core.ipam.removal.receipts import isolation_refusal
 from core.ipam.removal.takeover import resolve_targets
@@ -25,6 +23,8 @@ from core.views.projects.types import ComposeProject
 from core.views.snapshot import Snapshot
 from core.views.sole_relay import sole_relay_note
 from core.views.topology_map.container_names import ContainerNames
+from core.wording.lists import abridged_set, first_items
+from core.wording.peer_names import PeerLabels
 
 LINES_MAX = 50
 """The lines of one section."""

@@ -8,8 +8,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.context import Context
-from core.formats.lists import NAMES_MAX, first_items
-from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.peer_locations import is_public
 from core.mesh.connections.shared_subnets import certain_nats_of
 from core.mesh.transports.underlay_and_mtu import addresses_of
@@ -18,6 +16,8 @@ from core.services.status import ServiceStatus
 from core.types import PeerName, address_text, is_v4
 from core.views.containers import CONNECTED, THIS_HOST, host_states
 from core.views.status import Status
+from core.wording.lists import NAMES_MAX, first_items
+from core.wording.peer_names import PeerLabels
 
 
 @dataclass(frozen=True, slots=True)

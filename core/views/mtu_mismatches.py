@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from core.containers.index import by_holder
 from core.defaults import MTU_MIN_IPV6
 from core.facts.index import FactIndex
-from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
+from core.wording.lists import abridged_set
 
 
 def mtu_problems(status: Status, facts: FactIndex) -> Iterator[ReportedProblem]:

@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping
 from core.facts.index import FactIndex
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
-from core.ipam.peer_names import SHOWN_MAX
 from core.mesh.connections.target_groups import forgotten_pairs
 from core.types import PeerName
 from core.views.containers import CONNECTED
 from core.views.status import Status
+from core.wording.peer_names import SHOWN_MAX
 
 
 def separated_host_problems(

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from core.facts.index import FactIndex
 from core.facts.keys import home_key, link_key, peer_key, underlay_key
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, UnderlayRecord
-from core.formats.lists import abridged
-from core.ipam.peer_names import SHOWN_MAX
 from core.mesh.connections.peer_locations import is_public
 from core.mesh.routing.routing import Graph
 from core.mesh.routing.topology import isolate
 from core.mesh.transports.underlay_and_mtu import ADDRESSES_MAX, UNKNOWN, is_listened_on
 from core.types import HostPort, PeerName, address_text, cidr_of
+from core.wording.lists import abridged
+from core.wording.peer_names import SHOWN_MAX
 
 
 def sole_relay_note(facts: FactIndex, graph: Graph, me: PeerName, *, has_left: bool = True) -> str:

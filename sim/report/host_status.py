@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.formats.lists import first_items
 from core.ipam.address_range import amount
 from core.replica import Replica
 from core.views.status import Status
+from core.wording.lists import first_items
 from sim.world.host import Host
 from sim.world.world import World
 

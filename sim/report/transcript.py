@@ -10,8 +10,8 @@ from dataclasses import dataclass, replace
 
 from core.effects import Ok
 from core.events import AttachRequested
-from core.formats.lists import abridged
 from core.log_level import LogLevel
+from core.wording.lists import abridged
 from sim.action import ActionCategory
 from sim.faults.containers import ExitContainer
 from sim.report.describe import Describer

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from core.facts.keys import underlay_key
 from core.facts.types import UnderlayRecord, put
-from core.formats.lists import NAMES_MAX
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import address_of as parsed
 from core.views.export_reach import ExportReach, export_reach
+from core.wording.lists import NAMES_MAX
 from crdt.fact import Fact
 from sim.actions import Expose, Kill
 from sim.scenario import HostSpec

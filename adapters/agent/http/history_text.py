@@ -22,7 +22,6 @@ from adapters.agent.http.time_parser import moment
 from adapters.agent.storage.history_reader import HistoryError, learnt, past
 from adapters.agent.storage.history_reader import Past as StoredPast
 from core.config import Config
-from core.formats.lists import first_items
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
 from core.types import utc_text
@@ -32,6 +31,7 @@ from core.views.status import Status
 from core.views.why.evidence import NOT_LIVE, LiveState
 from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
+from core.wording.lists import first_items
 from crdt.fact import Delta
 
 UNKNOWN = {

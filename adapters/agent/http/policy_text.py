@@ -9,12 +9,12 @@ from typing import Any
 from adapters.agent.http.sanitize import lines_of
 from adapters.shared.container_ids import with_short_ids
 from core.facts.definitions import title_of
-from core.formats.lists import abridged
 from core.policy.selection import selection_notes
 from core.policy.status import OnePolicy, PolicyStatus
 from core.types import utc_text
 from core.views.snapshot import Snapshot
 from core.views.status import Status
+from core.wording.lists import abridged
 
 HEAD = ("POLICY", "KIND", "LOCAL MATCHES", "ENFORCED ON", "SINCE (UTC)", "BY")
 

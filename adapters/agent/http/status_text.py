@@ -14,7 +14,6 @@ from adapters.agent.part import Entry
 from core.config import WEAVE_NET
 from core.defaults import DOCKER_NETWORK, ENDPOINT
 from core.dns.status import NameStatus
-from core.formats.lists import first_items
 from core.health.diagnostic import WARNING, ReportedProblem
 from core.health.problems import Problem
 from core.ipam.address_range import amount
@@ -25,6 +24,7 @@ from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.types import address_text
 from core.views.problem_list import alarms
 from core.views.status import Status
+from core.wording.lists import first_items
 
 STATES = ("established", "pending", "retrying", "failed", "connecting", "departed")
 LABEL_WIDTH = 15

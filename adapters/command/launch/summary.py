@@ -14,8 +14,8 @@ from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.defaults import DOCKER_NETWORK
-from core.formats.lists import abridged
 from core.health.diagnostic import ERROR
+from core.wording.lists import abridged
 
 CONNECT_S = 4.0
 """How long to wait for a first connection. The kernel takes three seconds to find that a neighbour is down."""

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from adapters.tools.compose.project import Port, Project, Service, listed
 from adapters.tools.compose.stored import Placement
-from core.formats.lists import abridged
+from core.wording.lists import abridged
 
 LOOPBACK_NAMES = ("localhost", "127.0.0.1", "[::1]")
 GATEWAY_NAMES = ("host.docker.internal", "172.17.0.1")

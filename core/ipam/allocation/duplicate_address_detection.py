@@ -25,11 +25,11 @@ from core.facts.types import AttachmentRecord
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_allocations import AddressesFound, AllocationFailed, Delay, PendingAllocation
 from core.ipam.allocation.pending_reasons import Obstacle
-from core.ipam.peer_names import PeerLabels
 from core.kernel.objects import ContainerVeth
 from core.log_level import LogLevel
 from core.ordered_set import OrderedSet
 from core.types import Address, address_text
+from core.wording.peer_names import PeerLabels
 
 TIMER = "ipam/squatter"
 REMEMBERED_MS = 300_000

@@ -17,13 +17,13 @@ from core.facts.types import NOBODY
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
 from core.ipam.nested_subnets import NestedSubnets
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.unreachable_peers import removal_caveat
 from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.ring import Ring
 from core.ipam.ring.space_requests import Outcome, SpaceRequests, WantedRange
 from core.log_level import LogLevel
 from core.types import Address, Cidr, RequestId, Subnet, address_text
+from core.wording.peer_names import PeerLabels
 
 STILL_ON_WEAVE_NET = (
     "it represents the hosts that still run Weave Net; migrate them with 'weave import', then run 'weave import "

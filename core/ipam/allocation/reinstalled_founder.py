@@ -19,11 +19,11 @@ from core.facts.causes import Mark
 from core.facts.keys import founder_key, read_address_key, ring_prefix
 from core.facts.types import AddressRecord, FounderRecord, HomeRecord, RingClaim, gone, put
 from core.ipam.allocation.allocator import Allocator
-from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.ring_membership import ring_id_of
 from core.log_level import LogLevel
 from core.types import Address, Cidr
+from core.wording.peer_names import PeerLabels
 
 TIMER = "founder/window"
 WINDOW_MS = 600_000

@@ -10,11 +10,11 @@ from core.context import Context
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.ipam.address_range import amount
-from core.ipam.peer_names import PeerLabels
 from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.ring_membership import RingMembership
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import PeerName, RequestId
+from core.wording.peer_names import PeerLabels
 
 TIMER = "ipam/hand-back"
 CONFIRM_MS = 5_000

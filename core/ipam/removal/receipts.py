@@ -18,12 +18,12 @@ from core.context import Context
 from core.effects import Send
 from core.facts.keys import home_key, peer_key
 from core.facts.types import HomeRecord, PeerRecord, put
-from core.ipam.peer_names import PeerLabels
 from core.mesh.connections.sessions import Sessions
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.persistence.pending_writes import PendingWrites
 from core.protocol.messages import Deltas, Message, Need
 from core.types import LinkId, PeerName
+from core.wording.peer_names import PeerLabels
 from crdt.fact import Origin
 
 TIMER = "receipt/request"

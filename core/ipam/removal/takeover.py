@@ -23,7 +23,6 @@ from core.facts.keys import node_key, takeover_key
 from core.facts.removed_peers import Position, position, retire
 from core.facts.types import NodeRecord, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
-from core.ipam.peer_names import PeerLabels
 from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, has_left, required_voters, waits_indefinitely
 from core.ipam.removal.takeover_votes import attempts_of, removable, takeovers, unanswered
 from core.ipam.removal.unreachable_peers import removal_caveat
@@ -33,6 +32,7 @@ from core.log_level import LogLevel
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.ordered_set import OrderedSet
 from core.types import PeerName, RequestId
+from core.wording.peer_names import PeerLabels
 
 IN_PROGRESS = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
 TIMER = "ipam/takeover"

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from core.component import Component
 from core.context import Context
 from core.events import Started
-from core.ipam.peer_names import PeerLabels
 from core.types import PeerName
+from core.wording.peer_names import PeerLabels
 
 HELD_LINKS_MS = 120_000
 """A host that has vanished counts as reachable for less than this: connections time out, and then links are held."""

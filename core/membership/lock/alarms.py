@@ -11,10 +11,8 @@ from core.defaults import DATA_DIRECTORY
 from core.facts.derived import Memo
 from core.facts.index import FactIndex
 from core.facts.types import HostKeyRecord
-from core.formats.lists import first_items
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
-from core.ipam.peer_names import SHOWN_MAX, PeerLabels
 from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.membership.lock.access_list import AccessList
 from core.membership.lock.later_changes import LaterChanges
@@ -22,6 +20,8 @@ from core.membership.lock.saved_state import REVOKED
 from core.mesh.connections.sessions import Sessions
 from core.ordered_set import OrderedSet
 from core.types import PeerName
+from core.wording.lists import first_items
+from core.wording.peer_names import SHOWN_MAX, PeerLabels
 
 NO_PASSWORD = alarm(
     Problem.PASSWORD_LOST,

@@ -22,7 +22,6 @@ from core.events import (
 from core.facts.keys import access_key, host_key_key, invitation_key
 from core.facts.removed_peers import departed_peers
 from core.facts.types import AdmissionRecord, HostKeyRecord, InvitationRecord, PeerRecord, put
-from core.ipam.peer_names import PeerLabels
 from core.membership.lock import confirmations
 from core.membership.lock.access_list import AccessList, copies_of
 from core.membership.lock.admission import Admission
@@ -32,6 +31,7 @@ from core.membership.lock.returning_hosts import advice_for_removed, advice_for_
 from core.membership.lock.saved_state import CANCELLED, LOCKED, REVOKED, SHORT_ID_SIZE, UNLOCKED
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName, RequestId
+from core.wording.peer_names import PeerLabels
 from crdt.fact import Change
 
 INVITATIONS_MAX = 1024

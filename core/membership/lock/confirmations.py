@@ -13,9 +13,9 @@ from core.context import Context
 from core.facts.keys import host_key_key
 from core.facts.removed_peers import departed_peers
 from core.facts.types import HostKeyRecord
-from core.ipam.peer_names import PeerLabels
 from core.membership.lock.access_list import AccessList
 from core.types import PeerName, RequestId
+from core.wording.peer_names import PeerLabels
 
 TIMER = "lock/confirm"
 POLL_MS = 200

@@ -11,11 +11,11 @@ import shlex
 from core.context import Context
 from core.facts.keys import host_key_key
 from core.facts.types import HostKeyRecord, InvitationRecord
-from core.formats.lists import abridged
-from core.ipam.peer_names import SHOWN_MAX, PeerLabels
 from core.membership.lock.access_list import AccessList
 from core.membership.lock.saved_state import SHORT_ID_SIZE
 from core.types import PeerName
+from core.wording.lists import abridged
+from core.wording.peer_names import SHOWN_MAX, PeerLabels
 
 
 def advice_for_removed(context: Context, access: AccessList, peer: PeerName) -> str:

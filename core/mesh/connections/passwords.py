@@ -13,10 +13,10 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 
 from core.config import Config
-from core.formats.lists import abridged
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.mesh.connections.session import Session
+from core.wording.lists import abridged
 
 Keys = tuple[bytes | None, ...]
 """The keys of one password or of two, the new one first; None for no password."""

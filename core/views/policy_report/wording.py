@@ -6,12 +6,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
 
 from core.containers.published_ports import PUBLISHED_MAX
-from core.formats.lists import NAMES_MAX, abridged_set
 from core.ordered_set import OrderedSet
 from core.views.policy_report.changes import Change, Effect, Extent, Kind
 from core.views.why.dependencies import needed_services
 from core.views.why.known_containers import KnownContainer
 from core.views.why.paths import Paths
+from core.wording.lists import NAMES_MAX, abridged_set
 
 LINES_SHOWN = 50
 """The lines of cuts, of openings, or of warnings."""

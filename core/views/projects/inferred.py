@@ -15,7 +15,6 @@ from core.defaults import IFNAME, REPLICATED_LABEL
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, LocalContainerRecord
-from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.networks.advice import replace_bridge
@@ -23,6 +22,7 @@ from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.container_findings import differing_copies, hosts_text
 from core.views.projects.replicas import HostStates, ServiceReplica, is_reached
+from core.wording.lists import abridged_set
 
 Members = Sequence[tuple[PeerName, LocalContainerRecord]]
 Replicas = Mapping[str, Sequence[ServiceReplica]]

@@ -19,7 +19,6 @@ from core.containers.claims import Claim
 from core.containers.declared import project_records
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
-from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
@@ -45,6 +44,7 @@ from core.views.projects.types import (
 )
 from core.views.projects.without_data import DataClaims
 from core.views.status import Status
+from core.wording.lists import abridged_set
 
 
 def project_view(status: Status, facts: FactIndex) -> Projects:

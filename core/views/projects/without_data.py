@@ -14,7 +14,6 @@ from core.containers.claims import Claim, standing
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
-from core.formats.lists import abridged_set
 from core.formats.versions import version_numbers
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
@@ -22,6 +21,7 @@ from core.types import PeerName
 from core.views.container_findings import nickname
 from core.views.projects.placements import Placements
 from core.views.projects.replicas import ServiceReplica
+from core.wording.lists import abridged_set
 
 RECOVERY = "'Recover from a lost host' in docs/how-to/compose-storage.md"
 

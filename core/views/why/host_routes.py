@@ -6,14 +6,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise
 
-from core.formats.lists import first_items
 from core.health.link_quality import loss_text
-from core.ipam.peer_names import PeerLabels
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from core.views.routes import Relays, Routes
 from core.views.status import Status
 from core.views.why.obstacles import Path
+from core.wording.lists import first_items
+from core.wording.peer_names import PeerLabels
 
 LINES_MAX = 5
 """The limit of relayed routes, and of lossy links, that are named for the replicas of one target."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY
-from core.formats.lists import abridged_set
 from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.types import PeerName
@@ -16,6 +15,7 @@ from core.views.why.dependencies import Dependencies, check_dependencies
 from core.views.why.docker_containers import shown_state
 from core.views.why.evidence import Evidence, Step
 from core.views.why.known_containers import KnownContainer, known_containers
+from core.wording.lists import abridged_set
 
 ONLY_ORDER = "If 'depends_on' only orders their start, nothing is wrong"
 OF_A_CONTAINER = (Problem.CONTAINER_CRASH_LOOP, Problem.CONTAINER_UNHEALTHY)

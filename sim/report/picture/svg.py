@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from xml.sax.saxutils import escape, quoteattr
 
-from core.formats.lists import first_items
+from core.wording.lists import first_items
 
 TITLE_LINES_MAX = 8
 """Maximum lines of a tooltip."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from core.formats.lists import abridged, abridged_set, first_items
+from core.wording.lists import abridged, abridged_set, first_items
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
-from core.ipam.peer_names import SHOWN_MAX, TYPED_MAX, PeerLabels
+from core.wording.peer_names import SHOWN_MAX, TYPED_MAX, PeerLabels
 from tests.laws.ipam_cluster import Cluster
 
 
