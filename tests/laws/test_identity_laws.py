@@ -12,7 +12,6 @@ from nacl.bindings import crypto_aead_chacha20poly1305_ietf_decrypt, crypto_aead
 
 from adapters.agent.mesh.handshake import (
     HAS_IDENTITY,
-    PREAMBLE_SIZE,
     PROOF_SIZE,
     SHARE_SIZE,
     Handshake,
@@ -24,6 +23,7 @@ from adapters.shared import join_token
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import Invitation
 from core.protocol.credentials import Credentials
+from tests.unit.adapters.agent.mesh.greeting import PREAMBLE_SIZE
 
 KEY = bytes(range(32))
 SEEDS = st.binary(min_size=32, max_size=32)

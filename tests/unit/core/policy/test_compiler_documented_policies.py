@@ -14,7 +14,8 @@ from core.policy.equivalence_classes import Workload
 from core.policy.model import TCP, UDP
 from core.policy.parse_network_policy import fail_closed_policy_of, policy_of
 from core.policy.strict_reader import PolicyError
-from core.types import address_of, subnet_of
+from core.types import address_of, address_text, subnet_of
+from tests.unit.core.policy.compiled import class_at
 
 PODS = {
     "db": Workload("default", (("role", "db"),), (), (address_of("10.32.0.1"),)),
@@ -52,7 +53,7 @@ def reaches(texts: list[str], source: str, target: str, port: int, protocol: int
         tables.set_workload(("host", name), pod, is_local=True)
     tables.refresh()
     sender, receiver = ("host", source), ("host", target)
-    classes = [tables.class_of(("host", name), PODS[name].addresses[0]) for name in (source, target)]
+    classes = [class_at(tables, address_text(PODS[name].addresses[0])) for name in (source, target)]
     return verdict(tables.entries, tables.sets_of(sender).out_of, classes[1], protocol, port) and verdict(
         tables.entries, tables.sets_of(receiver).into, classes[0], protocol, port
     )

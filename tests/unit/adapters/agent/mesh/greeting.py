@@ -8,6 +8,8 @@ from adapters.agent.mesh.authenticator import Authenticator
 from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused
 
 LOOPBACK = "127.0.0.1"
+PREAMBLE_SIZE = 40
+"""`weave`, the lowest and the highest version, the flags, and 32 random bytes."""
 
 
 async def connect_and_handshake(

@@ -15,7 +15,6 @@ from adapters.agent.mesh.handshake import (
     NOT_ACCEPTED,
     ONLY_LOCAL_PASSWORD,
     ONLY_REMOTE_PASSWORD,
-    PREAMBLE_SIZE,
     PROOF_SIZE,
     SHARE_SIZE,
     WRONG_PASSWORD,
@@ -25,6 +24,7 @@ from adapters.agent.mesh.handshake import (
     StreamRequested,
 )
 from core.health.problems import Problem
+from tests.unit.adapters.agent.mesh.greeting import PREAMBLE_SIZE
 
 KEY = b"k" * 32
 OTHER = b"o" * 32

@@ -18,7 +18,6 @@ from adapters.agent.mesh.handshake import (
     NOT_ACCEPTED,
     ONLY_LOCAL_PASSWORD,
     ONLY_REMOTE_PASSWORD,
-    PREAMBLE_SIZE,
     TOO_MANY,
     WRONG_PASSWORD,
     Handshake,
@@ -34,7 +33,7 @@ from core.protocol.messages import Have, Heartbeat
 from core.protocol.wire import encode
 from crdt.fact import Origin
 from tests.support.timeouts import UNIT_TIMEOUT_S
-from tests.unit.adapters.agent.mesh.greeting import LOOPBACK, connect_and_handshake, perform_handshake
+from tests.unit.adapters.agent.mesh.greeting import LOOPBACK, PREAMBLE_SIZE, connect_and_handshake, perform_handshake
 from tests.unit.adapters.agent.watching import Watcher
 
 KEY = b"k" * 32

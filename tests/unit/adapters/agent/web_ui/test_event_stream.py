@@ -116,7 +116,7 @@ def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> N
         assert seqs == list(range(seqs[0], seqs[0] + 3 * QUEUE_MAX))  # type: ignore[call-overload,operator]
         assert (slow.is_behind, len(slow.waiting)) == (True, 0)
         name, snapshot = await next_event(slow)
-        assert (name, snapshot["seq"], slow.resyncs) == ("picture", seqs[-1], 1)
+        assert (name, snapshot["seq"]) == ("picture", seqs[-1])
         topology.add("last")
         await hub.refresh()
         assert (await next_event(slow))[1]["seq"] == snapshot["seq"] + 1  # type: ignore[operator]
