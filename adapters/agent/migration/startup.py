@@ -26,7 +26,7 @@ from adapters.shared.weave_net.paths import gateway_socket
 from core.log_level import WriteLog
 from core.replica import Replica
 
-ProgramFds = Callable[[], Mapping[str, int]]
+LoadPrograms = Callable[[], Mapping[str, int]]
 """Returns the descriptors of the eBPF programs, by name."""
 
 
@@ -35,7 +35,7 @@ class MigrationKernel:
     """The kernel operations of both procedures. `adapters.agent.wiring` supplies them."""
 
     node: Kernel
-    link_gateway: Callable[[ProgramFds, str, str], bool]
+    link_gateway: Callable[[LoadPrograms, str, str], bool]
     """See `datapath.devices.gateway_link.ensure`."""
     keep_dns_rules: Callable[[str], str]
     """See `datapath.firewall.docker_bridge_dns.check`."""
@@ -58,11 +58,13 @@ class Migration:
         requests: Requests,
         loop: Loop,
         node: NodeAgent | None,
-        program_fds: ProgramFds,
+        load_gateway_programs: LoadPrograms,
         log: WriteLog,
     ) -> list[AgentPart]:
         """Return the components. `node` is None outside Kubernetes."""
-        gateway = MigrationPart(settings, replica, requests, partial(self.kernel.link_gateway, program_fds), log)
+        gateway = MigrationPart(
+            settings, replica, requests, partial(self.kernel.link_gateway, load_gateway_programs), log
+        )
         parts = [gateway, *import_parts(settings, self.kernel.keep_dns_rules, log)]
         if settings.config.runs_gateway:
             parts.append(StaleFlows(gateway_socket(settings.data), replica.facts.peers, self.kernel.run_in, log))

@@ -113,7 +113,13 @@ def user_facing_parts(
         node = node_agent(cluster, replica, requests.command, report, write_log)
         others += node_parts(node, settings, requests.command, connector, write_log)
     others += migration.parts(
-        settings, replica, requests=requests, loop=loop, node=node, program_fds=driver.program_fds, log=write_log
+        settings,
+        replica,
+        requests=requests,
+        loop=loop,
+        node=node,
+        load_gateway_programs=driver.load_gateway_programs,
+        log=write_log,
     )
     others.append(NetworkLock(settings.data, requests, lambda: replica.mesh.in_sync))
     status = StatusReader(replica, journal, dns_server, others, links)

@@ -33,7 +33,7 @@ class FakeBackend:
 
     history_error = ""
     dns_server_namespace = None
-    program_fds = None
+    load_gateway_programs = None
 
     def __init__(self) -> None:
         self.before_stop: list[object] = []

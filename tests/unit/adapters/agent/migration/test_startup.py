@@ -23,7 +23,7 @@ def test_only_a_host_with_the_gateways_directory_serves_the_gateway(tmp_path: Pa
     kernel = MigrationKernel(unused, print, print, unused)
     settings, migration = await_migration(host_settings(tmp_path), kernel, lambda: pytest.fail("nothing is imported"))
     parts = migration.parts(
-        settings, Playbook().replica, requests=unused, loop=unused, node=None, program_fds=dict, log=print
+        settings, Playbook().replica, requests=unused, loop=unused, node=None, load_gateway_programs=dict, log=print
     )
     assert settings.config.runs_gateway == has_gateway
     assert [type(part) for part in parts] == [MigrationPart, *[StaleFlows] * has_gateway]
