@@ -1,0 +1,40 @@
+"""Checks the table of features, with which the architecture page begins, against the source tree."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+PAGE = ROOT / "docs/explanation/architecture.md"
+INSTALLED_PACKAGES = ("adapters", "core", "crdt", "datapath", "sim")
+SOURCE_SUFFIXES = (".py", ".c", ".mjs")
+PATH = re.compile(r"`([\w.]+/[\w./*]*)`")
+WITH_SUBDIRECTORIES = "**"
+
+
+def test_every_source_directory_is_in_the_table() -> None:
+    files = [path for package in INSTALLED_PACKAGES for path in (ROOT / package).rglob("*")]
+    directories = {path.parent for path in files if path.suffix in SOURCE_SUFFIXES and path.name != "__init__.py"}
+    listed = paths_in_table()
+    missing = [directory for directory in directories if not any(covers(entry, directory) for entry in listed)]
+    assert sorted(str(directory.relative_to(ROOT)) for directory in missing) == []
+
+
+def test_every_path_in_the_table_exists() -> None:
+    missing = [entry for entry in paths_in_table() if not (ROOT / entry.removesuffix(WITH_SUBDIRECTORIES)).exists()]
+    assert missing == []
+
+
+def paths_in_table() -> list[str]:
+    """Return the directories and files that the page's first table names."""
+    paragraphs = PAGE.read_text("utf-8").split("\n\n")
+    table = next(paragraph for paragraph in paragraphs if paragraph.startswith("|"))
+    return PATH.findall(table)
+
+
+def covers(entry: str, directory: Path) -> bool:
+    """Return whether an entry of the table stands for a directory."""
+    if entry.endswith(WITH_SUBDIRECTORIES):
+        return directory.is_relative_to(ROOT / entry.removesuffix(WITH_SUBDIRECTORIES))
+    return directory == ROOT / entry
