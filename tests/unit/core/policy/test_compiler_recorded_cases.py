@@ -7,8 +7,6 @@ policies, pods and namespaces; the tables are updated incrementally.
 from core.kernel.policy_objects import verdict
 from core.policy.compiler import Tables
 from core.policy.model import PROTOCOLS
-from core.types import address_text
-from tests.unit.core.policy.compiled import class_at
 from tests.unit.core.policy.recorded_cases import RECORDED, follow
 
 VERDICTS = {True: "allowed", False: "blocked"}
@@ -21,7 +19,8 @@ def test_verdicts_match_the_recorded_cyclonus_scenarios():
         for step in case["steps"]:
             pods = follow(tables, step)
             sets = {name: tables.sets_of(("host", name)) for name in pods}
-            classes = {name: class_at(tables, address_text(pod.addresses[0])) for name, pod in pods.items()}
+            # One recorded step gives two pods the same address, so a lookup by address would confuse them.
+            classes = {name: tables._classes_of["host", name][pod.addresses[0]] for name, pod in pods.items()}
             for source, target, protocol, port, *expected in step["expected"]:
                 number = PROTOCOLS[protocol]
                 into = verdict(tables.entries, sets[target].into, classes[source], number, port)
