@@ -38,7 +38,6 @@ from typing import NamedTuple
 
 from core.attach.exposure import host_addresses, open_subnets
 from core.dns.resolution import Resolution
-from core.ipam.peer_names import PeerLabels
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.explain import Port
@@ -52,6 +51,7 @@ from core.views.paths.obstacles import Obstacle, Path, first_obstacle
 from core.views.paths.policy_checks import PolicyChecks
 from core.views.paths.verdict import Outcome, Verdict
 from core.views.snapshot import Snapshot
+from core.wording.peer_names import PeerLabels
 
 
 class Judgement(NamedTuple):

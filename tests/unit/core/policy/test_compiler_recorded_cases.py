@@ -19,7 +19,8 @@ def test_verdicts_match_the_recorded_cyclonus_scenarios():
         for step in case["steps"]:
             pods = follow(tables, step)
             sets = {name: tables.sets_of(("host", name)) for name in pods}
-            classes = {name: tables.class_of(("host", name), pod.addresses[0]) for name, pod in pods.items()}
+            # One recorded step gives two pods the same address, so a lookup by address would confuse them.
+            classes = {name: tables._classes_of["host", name][pod.addresses[0]] for name, pod in pods.items()}
             for source, target, protocol, port, *expected in step["expected"]:
                 number = PROTOCOLS[protocol]
                 into = verdict(tables.entries, sets[target].into, classes[source], number, port)
