@@ -5,7 +5,9 @@ from __future__ import annotations
 from sim import HostSpec, Scenario, Step, play
 from sim.actions import (
     AllocateAddresses,
+    ApplyPolicy,
     Attach,
+    BackUp,
     ClaimAddress,
     Cut,
     CutPower,
@@ -17,6 +19,7 @@ from sim.actions import (
     Pause,
     Reinstall,
     Reset,
+    RollBack,
     Split,
     Start,
 )
@@ -96,3 +99,13 @@ def test_host_may_keep_its_last_address_for_a_request_that_also_needs_another_on
 def test_host_that_is_cut_off_need_not_start_a_container_in_a_subnet_that_others_own() -> None:
     steps = (Step(0, Split(("relay",))), Step(0, Attach("ann", "web", "net:10.32.0.0/23")))
     assert not play(Scenario("1", HOSTS[:2], "10.32.0.0/22", "seed", 20_000, steps)).violation
+
+
+def test_restored_host_without_a_target_may_reuse_sequence_numbers_also_if_amnesia_is_allowed() -> None:
+    server = "h0"
+    before = (BackUp(server), ApplyPolicy(server, 1, 1))
+    after = (RollBack(server), Start(server), ApplyPolicy(server, 1, 0), Kill(server))
+    steps = (*(Step(60, action) for action in before), *(Step(100, action) for action in after))
+    hosts = (HostSpec("h0"), HostSpec("h1", (server,)))
+    report = play(Scenario("2", hosts, "10.32.0.0/12", "seed", 101, allow=("amnesia",), steps=steps))
+    assert not report.violation, report
