@@ -12,6 +12,7 @@ from functools import partial
 from core.events import RemovePeers
 from core.ordered_set import OrderedSet
 from core.replica import Replica
+from crdt.store import Store
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults import policies, services
 from sim.faults.addresses import taken
@@ -42,7 +43,10 @@ YEARS_MS = 3 * 365 * 86_400_000
 
 @dataclass(frozen=True, slots=True)
 class ReplaceMachine(HostAction):
-    """The machine of an ephemeral host is destroyed, and a new one is launched at its address."""
+    """The machine of an ephemeral host is destroyed, and a new one is launched at its address.
+
+    This is skipped while it has the only copy of the last facts of a host that was reset, and that may return.
+    """
 
     number: int
     """Determines the new peer name. With 0, the name stays, provided that all running hosts have purged it."""
@@ -56,6 +60,8 @@ class ReplaceMachine(HostAction):
         if not host.config.ephemeral_ms or not 0 <= self.number < SECOND_NAMES:
             return False
         if not (is_new if self.number else _is_purged(simulation, host)):
+            return False
+        if _has_only_copy(simulation, host):
             return False
         simulation.world.crash(host, power=True)
         simulation.release_users(host)
@@ -142,6 +148,18 @@ def _outage(context: GeneratorContext) -> Iterator[Action]:
     for _ in range(2):
         context.later(REMOVAL_MS, lambda: iter((RemoveDead(HostIndex(remover.index)),)))
     context.later(ABSENCE_MS, starting(host))
+
+
+def _has_only_copy(simulation: Simulation, host: Host) -> bool:
+    """Return whether a machine has facts that no other has, of a host that has lost its journal."""
+    others = [other for other in simulation.world.hosts if other is not host]
+    store = _store_of(host)
+    origins = (origin for it in others if it.disk.has_forgotten for origin in store.incarnations(it.config.peer))
+    return any(all(_store_of(it).seq(origin) < store.seq(origin) for it in others) for origin in origins)
+
+
+def _store_of(host: Host) -> Store:
+    return host.disk.synced if host.replica is None else host.replica.store
 
 
 def _is_purged(simulation: Simulation, host: Host) -> bool:
