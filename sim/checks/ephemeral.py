@@ -82,6 +82,8 @@ class EphemeralChecks:
 
     def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord, written: tuple[Origin, int]) -> None:
         if peer in self._simulation.called_dead:
+            # An operator's removal replaces an automatic one, whose result a dead remover may never have sent.
+            self._removals.pop(peer, None)
             return
         hosts = self._simulation.world.hosts
         is_permanent = any(host.config.peer == peer and not host.config.ephemeral_ms for host in hosts)

@@ -353,3 +353,14 @@ def test_request_may_keep_waiting_if_a_permanent_remover_stays_down() -> None:
     run.scenario = run.simulation.scenario = replace(run.scenario, core=(H1, H2), until_ms=run.world.now_us // 1000)
     assert not run.play().violation
     assert not network.address(H2, "web")
+
+
+def test_host_need_not_know_of_an_unseen_removal_once_an_operator_has_removed_it_and_its_remover() -> None:
+    network = with_vote_against_last_host("ppe")
+    while not network.replica(H0).facts.has(RetiredRecord):
+        network.wait(0.001)
+    network.do(Split((H0,)), then_s=1)
+    network.do(CutPower(H0), then_s=2 * NOTICE_S)
+    network.do(RemovePeers(H1, (H0, H2), force=False))
+    network.do(Start(H2), AllocateAddresses(H2, ("web",)), then_s=NOTICE_S)
+    assert network.address(H2, "web")
