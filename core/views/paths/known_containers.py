@@ -249,10 +249,13 @@ def _find_inner_subnets(containers: Sequence[KnownContainer]) -> None:
 
 def _connect_sidecars(containers: Sequence[KnownContainer]) -> None:
     """Give each sidecar the interfaces of the container whose network namespace it shares."""
-    for sidecar in containers:
-        if sidecar.record and sidecar.record.networks and not sidecar.record.holders:
-            cidr = sidecar.record.networks[0].rpartition(" ")[2]
-            neighbours = (it for it in containers if it.peer == sidecar.peer and it.owner is None)
-            sidecar.owner = next((it for it in neighbours if cidr in map(str, it.interfaces)), None)
-            sidecar.interfaces = sidecar.network_owner.interfaces
-            sidecar.bridges = sidecar.network_owner.bridges
+    records = ((container, container.record) for container in containers if container.record)
+    sidecars = [(container, record) for container, record in records if record.networks and not record.holders]
+    if not sidecars:
+        return
+    # The first of several containers with an address is its owner.
+    owners = {(it.peer, str(cidr)): it for it in reversed(containers) for cidr in it.interfaces}
+    for sidecar, record in sidecars:
+        sidecar.owner = owners.get((sidecar.peer, record.networks[0].rpartition(" ")[2]))
+        sidecar.interfaces = sidecar.network_owner.interfaces
+        sidecar.bridges = sidecar.network_owner.bridges
