@@ -31,6 +31,22 @@ def test_policy_lists_only_the_clients_on_a_network_of_its_containers(client: st
     assert (bool(listed.receives_from), bool(listed.sends_to)) == (is_listed, is_listed)
 
 
+def test_an_egress_policy_lists_no_server_of_another_network() -> None:
+    shop = Shop()
+    shop.service(shop.vps, "proxy", "other")
+    shop.apply(protecting("web", egress=[{"to": [service("proxy")]}]))
+    (listed,) = shop.snapshot().status.policy.policies
+    assert listed.sends_to == ()
+
+
+def test_a_policy_that_selects_nothing_lists_all_clients_that_it_matches() -> None:
+    shop = Shop()
+    shop.apply(protecting("absent", {"from": [service("web")]}))
+    (listed,) = shop.snapshot().status.policy.policies
+    assert listed.selects == ()
+    assert listed.receives_from
+
+
 @pytest.mark.parametrize(("outer", "verdict"), [("10.48.8.129", "allowed"), ("10.48.9.129", "unreachable")])
 def test_the_names_of_networks_do_not_isolate_overlapping_subnets(outer: str, verdict: str) -> None:
     shop = Shop()
