@@ -17,8 +17,8 @@ from itertools import combinations
 
 from core.effects import Effect, Punch
 from core.kernel.objects import SLEEVE
-from sim.action import ActionCategory
-from sim.actions import Renumber, SetHolePunching
+from sim.action import Action, ActionCategory
+from sim.actions import Renumber, Reset, SetHolePunching
 from sim.checks.deadlines import Conditions, Rule
 from sim.checks.punched_links import are_linked, can_be_linked, can_meet, punched_connections
 from sim.checks.working_paths import SETTLED_US
@@ -67,8 +67,16 @@ class PunchChecks:
         self._jumped_us: dict[int, int] = {}
         self._attempted_us: dict[tuple[int, int], int] = {}
 
+    def performed(self, action: Action) -> None:
+        """Check the links after a step. A reset ends a link, but leaves no fault behind. Raises: Violation."""
+        if isinstance(action, Reset):
+            pair = self._pairs.get((min(action.one, action.other), max(action.one, action.other)))
+            if pair is not None:
+                pair.possible_us, pair.is_stable = None, False
+        self.look()
+
     def look(self) -> None:
-        """Check the links. Call this after each step, and about once a second. Raises: Violation."""
+        """Check the links. Call this about once a second. Raises: Violation."""
         network, hosts = self._world.network, self._world.hosts
         if not self._pairs and not any(host.config.punches_holes for host in hosts):
             return
