@@ -20,6 +20,7 @@ from sim.actions import (
     HostIndex,
     Kill,
     RemovePeers,
+    ResetHost,
     ShutDown,
     Split,
     Start,
@@ -353,3 +354,16 @@ def test_request_may_keep_waiting_if_a_permanent_remover_stays_down() -> None:
     run.scenario = run.simulation.scenario = replace(run.scenario, core=(H1, H2), until_ms=run.world.now_us // 1000)
     assert not run.play().violation
     assert not network.address(H2, "web")
+
+
+def test_host_allocates_if_its_remover_was_reset_before_the_removal_could_complete() -> None:
+    network = with_containers("ppee")
+    network.do(CutPower(H2), then_s=200)
+    network.do(CutPower(H3), then_s=200)
+    assert network.replica(H1).facts.has(TakeoverRecord)
+    # The simulator resets the first host only with this allowance, because that host dials no peer.
+    run = network.run
+    run.scenario = run.simulation.scenario = replace(run.scenario, allow=("amnesia",))
+    network.do(ResetHost(H0), then_s=NOTICE_S)
+    network.do(Start(H3), AllocateAddresses(H3, ("web",)), then_s=12)
+    assert network.address(H3, "web")

@@ -176,6 +176,13 @@ class Takeover:
         if record is not None and record.attempts and (spared := [peer for peer in peers if peer in record.targets]):
             self._withdraw(record, spared, f"{self._display_names(spared)} {why}: nothing was removed")
 
+    def abort(self, why: str) -> None:
+        """End all removals, because this host cannot finish them. Its voters and targets would wait forever."""
+        while self._waiting:
+            self._context.refuse(self._waiting.popitem()[0], why)
+        if (record := self._record()) is not None:
+            self._withdraw(record, record.targets, why)
+
     def step(self) -> None:
         """Continue as far as the facts allow. Cheap when there is no takeover."""
         self._resume()
