@@ -9,6 +9,7 @@ import pytest
 
 from core.facts.keys import read_retired_key
 from core.facts.types import EphemeralRecord, FenceRecord, RetiredRecord, RingClaim, TakeoverRecord
+from core.ipam.removal.takeover import Takeover
 from core.ipam.ring import owned_ranges
 from sim.actions import (
     AllocateAddresses,
@@ -25,6 +26,7 @@ from sim.actions import (
     Split,
     Start,
 )
+from sim.expected.state import Violation
 from sim.generate import autoscaling
 from sim.run import Run
 from tests.sim.turnover import TIMEOUT_S, Network
@@ -356,14 +358,46 @@ def test_request_may_keep_waiting_if_a_permanent_remover_stays_down() -> None:
     assert not network.address(H2, "web")
 
 
-def test_host_allocates_if_its_remover_was_reset_before_the_removal_could_complete() -> None:
-    network = with_containers("ppee")
-    network.do(CutPower(H2), then_s=200)
-    network.do(CutPower(H3), then_s=200)
+def with_unfinished_removal(kinds: str) -> Network:
+    """Return a network in which h0 is removing h2 and h3, and has to wait some minutes for the timeout of h3."""
+    network = with_containers(kinds)
+    network.do(CutPower(H2), then_s=TIMEOUT_S - 10)
+    network.do(CutPower(H3), then_s=NOTICE_S)
     assert network.replica(H1).facts.has(TakeoverRecord)
+    return network
+
+
+def test_host_allocates_if_its_remover_was_reset_before_the_removal_could_complete() -> None:
+    network = with_unfinished_removal("ppee")
     # The simulator resets the first host only with this allowance, because that host dials no peer.
     run = network.run
     run.scenario = run.simulation.scenario = replace(run.scenario, allow=("amnesia",))
     network.do(ResetHost(H0), then_s=NOTICE_S)
     network.do(Start(H3), AllocateAddresses(H3, ("web",)), then_s=12)
     assert network.address(H3, "web")
+
+
+def test_host_keeps_its_lease_while_others_are_being_removed() -> None:
+    network = with_unfinished_removal("peee")
+    network.wait(TIMEOUT_S / 2)
+    network.do(AllocateAddresses(H1, ("web",)))
+    assert network.replica(H1).facts.has(TakeoverRecord)
+    assert network.address(H1, "web")
+
+
+def test_advice_names_the_other_targets_and_ends_with_the_removal() -> None:
+    network = with_unfinished_removal("ppee")
+    network.do(CutPower(H0), Start(H3), AllocateAddresses(H3, ("web",)), then_s=2 * NOTICE_S)
+    assert "run 'weave rmpeer h0 h2'" in network.shows(H3, "pending")[0]
+    network.do(RemovePeers(H1, (H0, H2), force=False))
+    assert network.address(H3, "web")
+    network.do(Split((H3,)), then_s=TIMEOUT_S)
+    network.do(AllocateAddresses(H3, ("late",)))
+    assert "has begun to remove it" not in network.shows(H3, "pending")[0]
+
+
+def test_connected_remover_that_never_gives_up_is_a_violation(monkeypatch: pytest.MonkeyPatch) -> None:
+    network = with_unfinished_removal("ppee")
+    monkeypatch.setattr(Takeover, "_withdraw", lambda *_: None)
+    with pytest.raises(Violation, match="I31"):
+        network.do(Start(H3), AllocateAddresses(H3, ("web",)), then_s=NOTICE_S)

@@ -9,7 +9,7 @@ import pytest
 from sim.actions import AllocateAddresses, Attach, CutPower, Heal, HostIndex, Kill, Split, StepClock
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import check
-from sim.shrink import NoViolationError, Shrunk, kind_of, shrink
+from sim.shrink import NoViolationError, Shrunk, Symptom, kind_of, shrink
 from sim.shrink_candidates import is_consistent
 
 HOSTS = tuple(HostSpec(f"host{index}", tuple(HostIndex(other) for other in range(index))) for index in range(5))
@@ -125,6 +125,11 @@ def test_candidate_that_violates_the_same_invariant_in_another_way_is_rejected()
     shrunk = shrink(replace(SCENARIO, steps=(Step(1_000, Kill(HostIndex(0))), Step(2_000, Heal()))), only_waits)
     assert [type(step.action) for step in shrunk.scenario.steps] == [Kill]
     assert "h0 still waits" in shrunk.violation, "the hosts are renamed, and further problems may appear"
+
+
+def test_symptom_ignores_host_names_that_are_ordinary_words() -> None:
+    scenario = Scenario("1", (HostSpec("vps"), HostSpec("home")), "10.32.0.0/24", "seed", 0)
+    assert Symptom.of("I8: vps has no route", scenario) == Symptom.of("I8: home has no route", scenario)
 
 
 def test_allowances_are_kept() -> None:
