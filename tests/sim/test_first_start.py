@@ -6,7 +6,7 @@ import pytest
 
 from core.facts.types import SeedAccepted, SeedPromise
 from core.ipam.ring.bootstrap import JITTER_MS, RETRY_MS
-from sim.actions import AllocateAddresses, HostIndex
+from sim.actions import AllocateAddresses, AllocateInSubnet, CutPower, HostIndex
 from sim.faults.first_start import RETURN_MS
 from sim.generate import FIRST_START_MS, draw, has_first_start
 from sim.run import Run, play
@@ -67,3 +67,10 @@ def test_random_steps_wait_until_the_first_containers_run() -> None:
     run = Run(draw(seed, "home"), profile="home")
     run.until(FIRST_START_MS - 1)
     assert 0 < max(run.simulation.applied_us.values()) <= RETURN_MS * 1000
+
+
+def test_first_host_that_founds_the_ring_needs_no_other_host_for_any_subnet() -> None:
+    network = Network("ppp")
+    network.do(AllocateAddresses(FIRST, ("web",)))
+    network.do(CutPower(HostIndex(1)), CutPower(HostIndex(2)), AllocateInSubnet(FIRST, "db", "10.44.1.0/24"))
+    assert network.address(FIRST, "db") == "10.44.1.1"
