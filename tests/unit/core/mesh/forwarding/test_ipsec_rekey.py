@@ -199,6 +199,16 @@ def test_deleted_security_association_is_rekeyed_instead_of_reinstalled() -> Non
     assert host.esp_policy().spi == SPI + 1
 
 
+def test_refused_new_key_is_requested_again_while_the_old_one_stays_in_use() -> None:
+    host = EspHost()
+    host.connect()
+    host.run_effects(host.hears(1, EspOffer(0, SPI)))
+    host.kernel.fail = lambda op: Refused("not permitted", "") if isinstance(op.object, EspAssociation) else None
+    effects = host.run_effects(host.hears(1, EspOffer(1, SPI + 1)))
+    assert [message.epoch for message in sent(effects, EspTaken)] == [-1], "otherwise the neighbour waits for ever"
+    assert host.esp_policy().spi == SPI
+
+
 def test_rekey_request_from_the_neighbour_triggers_a_new_offer() -> None:
     host = EspHost()
     host.connect()
