@@ -77,7 +77,8 @@ class GratuitousArp(Component):
     """Decides what to announce again, and when.
 
     An address counts as new for `CACHED_MS` after its assignment. After an agent restart all addresses count as new,
-    because the agent does not know which announcements arrived. New addresses are announced again in these cases:
+    because the agent does not know which announcements arrived. So do those that peers return after the loss of the
+    journal. New addresses are announced again in these cases:
     - Any host writes a link fact, because a link failed, recovered, changed transport or lost frames.
     - A transport to a neighbour comes up. No link fact can report that while the two agents are not connected.
     - The kernel has received a new broadcast tree. A full disk can delay that until long after the link facts.
@@ -97,11 +98,10 @@ class GratuitousArp(Component):
         self._links = context.facts.watch(LinkRecord)
         self._reached: frozenset[PeerName] | None = None
         self._was_in_sync = False
-        attachments = [read_attachment_key(key) for key, _ in context.facts.of(context.me, AttachmentRecord)]
+        self._adopted = context.facts.adopted(context.me)
+        """The newest of this host's previous incarnations whose attachments are known."""
         all_peers = frozenset((context.me, *context.facts.peers()))
-        self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(
-            attachments[-ATTACHMENTS_MAX:], all_peers
-        )
+        self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(self._attachments(), all_peers)
         """The peers that have missed each announcement. Our own name stands for the containers of this host."""
         self._rounds_left_of: dict[PeerName, int] = {}
         """Peers that have become reachable, with the number of rounds that remain for each."""
@@ -195,6 +195,11 @@ class GratuitousArp(Component):
         if before is not reached and self._missed_by:
             back = reached | {self._context.me} if before is None else reached - before
             self._rounds_left_of.update(dict.fromkeys(sorted(back), ROUNDS))
+        if (adopted := self._context.facts.adopted(self._context.me)) != self._adopted:
+            self._adopted = adopted
+            for attachment in self._attachments():
+                self._arrived(attachment)
+            self._repeat_new()
         was_in_sync, self._was_in_sync = self._was_in_sync, self._context.in_sync
         if self._links or (self._was_in_sync and not was_in_sync):
             self._links.clear()
@@ -208,6 +213,10 @@ class GratuitousArp(Component):
         elif name == ROUND:
             self._begin_round()
         self._announce_due()
+
+    def _attachments(self) -> list[AttachmentId]:
+        records = self._context.facts.of(self._context.me, AttachmentRecord)
+        return [read_attachment_key(key) for key, _ in records][-ATTACHMENTS_MAX:]
 
     def _start_backoff(self, attachments: Iterable[AttachmentId], delays_ms: tuple[int, ...]) -> None:
         """Schedule the repetitions of announcements that are sent now."""

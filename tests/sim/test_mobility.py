@@ -17,6 +17,7 @@ from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
 from sim.scenario_file import load
 from sim.world.names import peer_name
+from sim.world.tunnels import TRANSPORTS
 from tests.sim.rare import A, B, build_scenario
 
 pytestmark = pytest.mark.nightly("large or long simulations")
@@ -105,6 +106,25 @@ def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart()
         (37_000, actions.Heal()),
     )
     assert not play(scenario).violation
+
+
+def test_an_address_that_moved_unheard_is_announced_after_the_loss_of_the_journal() -> None:
+    scenario = build_scenario(
+        2,
+        70,
+        (15_000, actions.Attach(A, "client")),
+        (15_000, actions.Attach(B, "one")),
+        (15_000, actions.Attach(B, "two")),
+        (20_000, actions.Move(B, "one", "10.2.1.1/24")),
+        *((30_000, actions.Block(B, A, transport)) for transport in TRANSPORTS),
+        (31_000, actions.Move(B, "two", "10.2.1.1/24")),
+        (33_000, actions.Wipe(B)),
+        *((34_000, actions.Unblock(B, A, transport)) for transport in TRANSPORTS),
+        (35_000, actions.Start(B)),
+    )
+    report = play(scenario)
+    assert not report.violation
+    assert report.scenario.steps == scenario.steps
 
 
 def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None:
