@@ -131,6 +131,18 @@ def test_a_reinstalled_host_replaces_its_predecessor_also_after_a_restart(networ
     assert {answer.address for answer in server.served[NAME].unreachable} == addresses
 
 
+def test_what_a_predecessor_lacked_is_not_missing_on_its_successor(network: SimulatedNetwork) -> None:
+    network.perform(StopPluginContainer(A, f"{DATABASE}1"))
+    network.wait(5_000)
+    reinstall_database_host(network)
+    network.perform(StartPluginContainer(A, f"{JOB}2", network=NETWORK, project=PROJECT, service=JOB))
+    network.wait(9_000)
+    assert failing(network, B) == [DATABASE]
+    network.perform(StartPluginContainer(A, f"{DATABASE}2", network=NETWORK, project=PROJECT, service=DATABASE))
+    network.wait(9_000)
+    assert (failing(network, B), problem_kinds(network, B)) == ([], [])
+
+
 def test_a_predecessors_names_go_before_the_project_is_placed_on_its_successor(network: SimulatedNetwork) -> None:
     del network.simulation.docker.declared[A]
     reinstall_database_host(network)
