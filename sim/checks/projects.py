@@ -147,7 +147,7 @@ class _World:
         """Return whether the job has completed on its host; None if the agent there may have missed that."""
         (host,), docker = self._placed(JOB), self._simulation.docker
         known = self._simulation.plugin_containers.get(host.index, {})
-        jobs = [ident for ident, container in known.items() if container.created.service == JOB]
+        jobs = [ident for ident, it in known.items() if (it.created.project, it.created.service) == (PROJECT, JOB)]
         if not jobs:
             return False
         existing = [ident for ident in jobs if ident in docker.on_networks(host)]
