@@ -29,6 +29,9 @@ from sim.world.host import Host
 def record_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ...]) -> None:
     """Update the expected address of each container that a host has renumbered. Raises: Violation."""
     own = (delta for delta in deltas if simulation.scenario.default_init and delta.origin.peer == host.config.peer)
+    if isinstance(replica := host.replica, Replica):
+        # Peers send back the facts of previous incarnations, which are about the containers of that time.
+        own = (delta for delta in own if delta.origin == replica.facts.me)
     for fact in (fact for delta in own for fact in delta.facts):
         lease = None if fact.body is None else parse(fact.kind, fact.body)
         if isinstance(lease, AddressRecord) and lease.why.marks == (Mark.RENUMBERED,):

@@ -119,6 +119,22 @@ def test_conflicting_exposed_address_of_a_reinstalled_host_is_renumbered() -> No
     assert item.cidr == f"{network.address(H0, 'weave:expose')}/12" != "10.32.0.2/12"
 
 
+def test_container_is_renumbered_although_its_namesake_was_before_a_second_reinstall() -> None:
+    network = Network("pP", kernels=True, allow=("two-rings",))
+    network.do(Attach(H0, "first"), then_s=2)
+    network.do(Start(H1), ExitContainer(H0, "first"), then_s=40)
+    network.do(ClaimAddress(H1, "old", "10.32.0.1"), then_s=10)
+    for _ in range(2):
+        network.do(Split((H0,)), Reinstall(H0, False), Attach(H0, "yields"), then_s=1)
+        assert network.address(H0, "yields") == "10.32.0.1"
+        reconnect(network)
+        new = network.address(H0, "yields")
+        assert new != "10.32.0.1"
+        assert network.shows(H0, "interfaces") == (f"yields {new}/12 up",)
+        assert network.shows(H0, "held") == (f"yields {new}/12",)
+        network.do(ExitContainer(H0, "yields"), then_s=2)
+
+
 def test_container_that_has_lost_a_manual_address_is_renumbered_too() -> None:
     network = reinstalled()
     network.do(Move(H0, "yields", "10.2.1.7/24"), then_s=1)
