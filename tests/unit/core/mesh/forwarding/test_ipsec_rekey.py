@@ -209,6 +209,17 @@ def test_refused_new_key_is_requested_again_while_the_old_one_stays_in_use() -> 
     assert host.esp_policy().spi == SPI
 
 
+def test_loss_of_the_old_key_requests_no_other_while_its_replacement_is_pending() -> None:
+    host = EspHost()
+    host.connect()
+    host.run_effects(host.hears(1, EspOffer(0, SPI)))
+    (old,) = (item for item in host.associations() if not item.is_inbound)
+    host.kernel.lose(old)
+    effects = host.hears(1, EspOffer(1, SPI + 1)) + host.happens(KernelDumped(host.kernel.dump()))
+    assert [message.epoch for message in sent(host.run_effects(effects), EspTaken)] == [1]
+    assert host.esp_policy().spi == SPI + 1
+
+
 def test_rekey_request_from_the_neighbour_triggers_a_new_offer() -> None:
     host = EspHost()
     host.connect()
