@@ -9,8 +9,8 @@ from core.context import Context, FixedNetwork
 from core.effects import Announce, Effect, SetTimer
 from core.events import AttachRequested, DetachRequested, OpsDone, PathUp, TimerFired
 from core.facts.index import FactIndex
-from core.facts.keys import attachment_key, link_key
-from core.facts.types import AttachmentRecord, LinkRecord, put
+from core.facts.keys import attachment_key, link_key, peer_key
+from core.facts.types import AttachmentRecord, LinkRecord, PeerRecord, put
 from core.kernel.objects import BroadcastTree, ContainerAddress, Done, Op, OpResult, RetryLater, Verb, VxlanPort
 from core.kernel.plan import AttachmentId
 from core.types import Instant, PeerName, ShortId
@@ -313,6 +313,24 @@ def test_address_is_announced_again_when_a_broadcast_tree_is_installed_late() ->
     assert announcer.pop_announced() == ["web"]
 
 
+def adopt_previous_incarnation(announcer: Announcer) -> None:
+    """Write what a host writes after its peers have returned the facts of its lost journal."""
+    announcer.context.facts.new_incarnation(Origin(ME, 2))
+    record = announcer.in_kernel["web", "ethwe"] = AttachmentRecord("", ("10.2.1.9/24",), "/n", True, "attach", 0)
+    announcer.context.write(put(attachment_key("web", "ethwe"), record))
+    announcer.context.write(put(peer_key(), PeerRecord("me", "1", 6783, adopts=1)))
+
+
+def test_address_that_peers_return_is_announced_promptly_and_not_after_every_later_fact() -> None:
+    announcer = Announcer(LOW)
+    announcer.set_reachable(LOW)
+    adopt_previous_incarnation(announcer)
+    announcer.gratuitous_arp.facts_changed()
+    assert announcement_times(announcer)[:2] == [(150, "web"), (700, "web")]
+    announcer.gratuitous_arp.facts_changed()
+    assert announcement_times(announcer) == []
+
+
 THOUSAND_PEERS = tuple(PeerName(f"06:00:00:00:{number >> 8:02x}:{number & 255:02x}") for number in range(1_000))
 
 
@@ -334,6 +352,14 @@ def test_large_network_repeats_an_announcement_only_once_without_link_changes() 
     assert announcement_times(announcer) == [(0, "web"), (4_000, "web")]
     announcer.flap_link(*THOUSAND_PEERS[:2])
     assert len(announcement_times(announcer)) == 2
+
+
+def test_large_network_gets_no_extra_announcement_from_a_restart_long_after_the_loss_of_the_journal() -> None:
+    announcer = Announcer(*THOUSAND_PEERS)
+    adopt_previous_incarnation(announcer)
+    announcer.gratuitous_arp = GratuitousArp(announcer.context, announcer)
+    announcer.set_reachable(*THOUSAND_PEERS)
+    assert announcement_times(announcer) == [(150, "web"), (700, "web"), (17_200, "web")]
 
 
 def test_large_network_reannounces_only_static_and_recent_addresses_on_reconnect() -> None:
