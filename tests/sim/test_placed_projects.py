@@ -71,6 +71,20 @@ def test_a_pruned_job_stays_completed_through_a_restart_of_its_agent(network: Si
     assert [failing(network, host) for host in (A, B, C)] == [[]] * 3
 
 
+def test_a_job_of_another_project_violates_no_invariant(network: SimulatedNetwork) -> None:
+    network.perform(StopPluginContainer(A, f"{JOB}1", is_kept=True))
+    network.wait(5_000)
+    assert network.perform(PlaceProject(A, B, (B,)), PlaceProject(B, B, (B,))) == [True] * 2
+    network.perform(StopPluginContainer(A, f"{DATABASE}1"))
+    network.perform(StartPluginContainer(B, f"{DATABASE}2", network=NETWORK, project=PROJECT, service=DATABASE))
+    assert network.perform(StartPluginContainer(B, "other", network=NETWORK, service=JOB)) == [True]
+    network.wait(5_000)
+    assert network.perform(StopPluginContainer(B, "other", is_kept=True)) == [True]
+    network.wait(9_000)
+    assert JOB in failing(network, C)
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
+
+
 def test_a_missed_host_violates_no_invariant_because_all_hosts_report_it(network: SimulatedNetwork) -> None:
     network.perform(StopPluginContainer(B, f"{WEB}1"), *(PlaceProject(host, A, (C,)) for host in (A, B)))
     network.wait(9_000)
