@@ -220,12 +220,44 @@ def test_loss_of_the_old_key_requests_no_other_while_its_replacement_is_pending(
     assert host.esp_policy().spi == SPI + 1
 
 
+def test_key_that_was_confirmed_after_the_next_offer_outlasts_later_offers() -> None:
+    host = EspHost()
+    host.connect()
+    for epoch in range(1, 6):
+        host.hears(1, EspTaken(-1))
+        host.advance(RENEW_MIN_MS)
+        assert [offer.epoch for offer in sent(host.run_effects(host.fire_timer(TIMER + HIGH)), EspOffer)] == [epoch]
+        if epoch == 1:
+            host.hears(1, EspTaken(0))
+    assert sorted(item.epoch for item in host.associations()) == [0, 3, 4, 5]
+
+
 def test_rekey_request_from_the_neighbour_triggers_a_new_offer() -> None:
     host = EspHost()
     host.connect()
     host.hears(1, EspTaken(-1))
     host.advance(RENEW_MIN_MS)
     assert [offer.epoch for offer in sent(host.run_effects(host.fire_timer(TIMER + HIGH)), EspOffer)] == [1]
+
+
+def test_inbound_keys_do_not_accumulate_while_the_neighbour_refuses_every_new_one() -> None:
+    sender, receiver = EspHost(), EspHost()
+    sender.connect()
+
+    def deliver_offers(effects: list[Effect]) -> None:
+        for offer in sent(effects, EspOffer):
+            for response in sent(sender.run_effects(sender.hears(1, offer)), EspTaken):
+                receiver.run_effects(receiver.hears(1, response))
+
+    deliver_offers(receiver.connect())
+    sender.kernel.fail = lambda op: Refused("not permitted", "") if isinstance(op.object, EspAssociation) else None
+    receiver.advance(3_600_000)
+    for _ in range(60):
+        deliver_offers(receiver.run_effects(receiver.fire_timer(TIMER + HIGH)))
+        receiver.advance(RENEW_MIN_MS)
+    spis = [item.spi for item in receiver.associations()]
+    assert sender.esp_policy().spi in spis
+    assert len(spis) <= 8
 
 
 def test_keys_of_an_earlier_session_stay_in_use_until_the_new_one_has_its_own() -> None:
