@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
+from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -24,6 +25,8 @@ from sim.actions import (
     StallDisk,
 )
 from sim.expected.state import Violation
+from sim.run import play
+from sim.scenario_file import load
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
 LINK_DOWN = DeleteKernelObject(A, "up web ethwe")
@@ -63,6 +66,12 @@ def test_broken_promise_is_found_while_the_fault_lasts(
         network.perform(*actions)
         with pytest.raises(Violation, match=violation):
             network.wait(within_s * 1_000)
+
+
+def test_a_brief_connection_does_not_excuse_a_link_that_is_held_too_long() -> None:
+    path = Path(__file__).parents[3] / "sim/regressions/connection-too-brief-to-be-sampled.json"
+    with patch("core.mesh.connections.sessions.HOLD_MS", 120_000):
+        assert play(load(path.read_text("utf-8"))).violation.startswith("I40")
 
 
 def test_names_of_a_lost_host_must_go_even_if_the_agent_believes_that_it_is_reachable() -> None:
