@@ -8,7 +8,8 @@ from __future__ import annotations
 from core.context import Context
 from core.effects import Send
 from core.mesh.connections.sessions import Sessions
-from core.mesh.routing.topology import Topology
+from core.mesh.routing.routing import next_hops
+from core.mesh.routing.topology import Topology, only_links_to
 from core.protocol.messages import Routed, SpaceAsk, SpaceRefused
 from core.protocol.wire import TTL_MAX
 from core.types import PeerName
@@ -40,9 +41,19 @@ class Relay:
 
     def _forward(self, message: Routed) -> bool:
         hop = self._topology.message_hops.get(message.destination)
+        if hop is not None and hop not in self._sessions.links and message.source == self._context.me:
+            hop = self._detour(message.destination)
         link = None if hop is None else self._sessions.links.get(hop)
         if link is None:
             self._context.mark("relay.no-way")
             return False
         self._context.emit(Send(link, message))
         return True
+
+    def _detour(self, destination: PeerName) -> PeerName | None:
+        """Return a next hop that avoids the held links, which carry only frames. O(peers).
+
+        Only the sender does this. The neighbours of a stopped agent would otherwise pass a message among themselves.
+        """
+        me = self._context.me
+        return next_hops(only_links_to(self._topology.session_graph, me, self._sessions.links), me).get(destination)

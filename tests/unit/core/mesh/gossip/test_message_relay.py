@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from core.effects import Send
+from core.events import LinkDown
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.mesh.routing.topology import TIMER
@@ -36,3 +37,28 @@ def test_message_is_forwarded_with_a_lower_ttl() -> None:
 def test_message_is_dropped_when_its_ttl_has_expired_or_there_is_no_route() -> None:
     assert relay_of(Routed(LOW, HIGH, 0, BODY)) == []
     assert relay_of(Routed(LOW, PeerName("02:00:00:00:00:0f"), 1, BODY)) == []
+
+
+def triangle_with_a_held_link() -> Playbook:
+    """Return a host whose connection to `HIGH` has just closed, while `LOW` is still connected to both."""
+    host = Playbook()
+    host.start()
+    for number, peer, other in ((1, LOW, HIGH), (2, HIGH, LOW)):
+        host.session(number, peer)
+        facts = [put(peer_key(), PeerRecord("peer", "1", 6783, 0)), link_to(ME), link_to(other)]
+        host.hears(number, Deltas((Stream.empty(Origin(peer, 1)).append(facts).delta(0),)))
+    host.advance(5_000)
+    host.fire_timer(TIMER)
+    host.happens(LinkDown(LinkId(2), "connection reset"))
+    return host
+
+
+def test_own_message_goes_around_a_held_link() -> None:
+    host = triangle_with_a_held_link()
+    assert host.replica.mesh.topology.message_hops[HIGH] == HIGH
+    assert host.replica.mesh.send_to(HIGH, BODY)
+
+
+def test_forwarded_message_takes_no_detour_because_it_could_loop() -> None:
+    effects = triangle_with_a_held_link().hears(1, Routed(LOW, HIGH, 5, BODY))
+    assert [send for send in of(effects, Send) if isinstance(send.message, Routed)] == []
