@@ -131,7 +131,7 @@ def value_of(definition: Record | ServiceStatus) -> str:
         return REMOVAL
     port = f"{definition.port}/{definition.protocol}"
     parts = (definition.kind, port, *definition.hosts, *definition.targets, definition.check, definition.network)
-    return " ".join(parts).rstrip()
+    return " ".join(parts).rstrip() + " with the client's address" * definition.keeps_client_address
 
 
 def policy_value(document: str) -> str:
