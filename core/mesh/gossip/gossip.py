@@ -91,6 +91,8 @@ class Gossip(Component):
         self._neighbours: dict[LinkId, PeerName] = {}
         self._to_announce: dict[Origin, dict[LinkId, int]] = {}
         self._to_relay: dict[Origin, dict[LinkId, int]] = {}
+        self._uninformed: OrderedSet[LinkId] = OrderedSet()
+        """The connections that have missed announcements, because they are not links."""
         self._announce_due_ms: int | None = None
         self._is_announcement_urgent = False
         self._throttle = Throttle()
@@ -128,6 +130,7 @@ class Gossip(Component):
     def session_down(self, link: LinkId, _closed: Closed) -> None:
         """Remove a neighbour, and redirect its outstanding requests to others."""
         self._neighbours.pop(link, None)
+        self._uninformed.discard(link)
         self._comparing.pop(link, None)
         self._to_catch_up.pop(link, None)
         lost = self._pending.lost(link, self._context.at.mono_ms)
@@ -143,7 +146,8 @@ class Gossip(Component):
             self._schedule_announcement(saved, {})
 
     def facts_changed(self) -> None:
-        """Stop waiting for responses over a link that has just failed, perhaps in one direction only."""
+        """Inform new links, and stop waiting for responses over one that has just failed, if only in one direction."""
+        self._inform_new_links()
         own_links = self._sessions.own_links.all()
         if own_links is self._own_links:
             return
@@ -290,6 +294,14 @@ class Gossip(Component):
             # Facts are gossiped over links only, so their cost does not grow with the number of direct paths.
             if unknown and self._is_link(peer):
                 self._send_heads(link, Have, unknown)
+            elif unknown:
+                self._uninformed.add(link)
+
+    def _inform_new_links(self) -> None:
+        """Compare stores over each direct path that has become a link, because it may be the only one."""
+        for link in [link for link in self._uninformed if self._is_link(self._neighbours[link])]:
+            self._uninformed.remove(link)
+            self._context.emit(Send(link, Digest(self._context.store.digest.root)))
 
     @property
     def _is_dense(self) -> bool:

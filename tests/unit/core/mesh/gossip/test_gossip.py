@@ -8,7 +8,7 @@ from core.effects import Effect, Send, SetTimer
 from core.events import Allocate, CommandReceived
 from core.mesh.gossip.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
 from core.mesh.gossip.gossip_requests import REQUEST_TIMEOUT_MS
-from core.protocol.messages import Deltas, Digest, Have, Need
+from core.protocol.messages import LINK, PATH, Deltas, Digest, Have, Heartbeat, Need
 from core.protocol.wire import decode, encode
 from core.types import RequestId
 from crdt.fact import SEQ_MAX, Change, Delta, Origin
@@ -184,3 +184,16 @@ def test_forged_announcement_cannot_overflow_the_incarnation_number() -> None:
             assert decode(encode(send.message)) == send.message
     assert host.replica.facts.me.incarnation <= SEQ_MAX
     assert any("forged facts" in alarm for alarm in problem_lines(host.replica.mesh))
+
+
+def test_direct_path_that_has_missed_an_announcement_gets_a_digest_when_it_becomes_a_link() -> None:
+    host, writer = idle_host(), Writer()
+    session = host.replica.mesh.sessions.session(HIGH)
+    session.own_need = session.their_need = PATH
+    host.hears(1, Deltas((writer.publish("a"),)))
+    host.advance(1_000)
+    effects = host.fire_timer(ANNOUNCE)
+    assert [send for send in of(effects, Send) if send.link == session.link] == []
+    host.hears(2, Heartbeat(need=LINK))
+    # Like the fact that publishes the link, any new fact makes the host look at its sessions.
+    assert [len(sent(host.hears(1, Deltas((writer.publish(key),))), Digest)) for key in "bc"] == [1, 0]
