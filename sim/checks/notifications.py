@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.facts.keys import link_key
 from core.facts.types import NAMES, LinkRecord
 from core.kernel.objects import LibnetworkVeth
 from core.replica import Replica
@@ -74,8 +75,18 @@ def _healthy_neighbours(conditions: Conditions, host: Host) -> list[int] | None:
         # Messages may still be queued behind one that a fault has delayed.
         if end.last_us > simulation.world.now_us + IN_FLIGHT_US:
             return None
-        neighbours.append(neighbour)
+        if not simulation.scenario.sparse or _is_published(host, simulation.world.hosts[neighbour]):
+            neighbours.append(neighbour)
     return neighbours
+
+
+def _is_published(one: Host, other: Host) -> bool:
+    """In a sparse graph, a direct path carries no announcements until one of its ends publishes it as a link."""
+    return any(
+        isinstance(near.replica, Replica)
+        and near.replica.facts.get(near.config.peer, link_key(far.config.peer), LinkRecord) is not None
+        for near, far in ((one, other), (other, one))
+    )
 
 
 def _healthy_group(host: Host, neighbours: dict[int, list[int] | None]) -> list[int]:
