@@ -89,8 +89,8 @@ def _is_in(cidrs: str, subnets: str) -> bool:
 
 
 def _is_attached(subject: _Subject, event: events.AttachRequested) -> bool:
-    """I8 checks the addresses that were allocated. Another program may delete an address unnoticed."""
-    is_moved = subject.pending.kind == "move-in" and not subject.host.damage
+    """I8 checks the addresses that were allocated. Another program may delete or replace a device unnoticed."""
+    is_moved = subject.pending.kind == "move-in" and not (subject.host.damage or subject.host.kernel.foreign)
     return not is_moved or all(cidr in _cidrs_of(subject.host, event.container) for cidr in event.addresses)
 
 
