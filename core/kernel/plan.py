@@ -24,6 +24,7 @@ from core.kernel.objects import (
     ContainerLinkUp,
     ContainerRoute,
     ContainerVeth,
+    EspAssociation,
     EspPolicy,
     Identity,
     KernelObject,
@@ -59,7 +60,8 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
     """Return the operations that turn `observed` into `desired`: removals in descending order, then the rest ascending.
 
     Without `may_remove` (the host is not in sync yet), objects that are not desired are kept. An object whose key is
-    desired with other fields is still replaced, because its desired state is known.
+    desired with other fields is still replaced, because its desired state is known. So is an IPsec key that has a
+    successor, or a host that stays in that state would gain one with each rekey.
     """
     want: Objects = {item.key: item for item in desired}
     have: Objects = {item.key: item for item in observed}
@@ -139,12 +141,20 @@ def removed_together_with(item: KernelObject, objects: Iterable[KernelObject]) -
     return ()
 
 
+def _is_rekeyed(item: KernelObject, want: Objects) -> bool:
+    return isinstance(item, EspAssociation) and any(
+        (other.session, other.is_inbound) == (item.session, item.is_inbound) and other.epoch > item.epoch
+        for other in want.values()
+        if isinstance(other, EspAssociation)
+    )
+
+
 def _removals(want: Objects, have: Objects, may_remove: bool) -> Objects:
     to_remove: Objects = {}
     parts: dict[AttachmentId, list[KernelObject]] = {}
     for key, item in have.items():
         wanted = want.get(key)
-        if may_remove if wanted is None else not _fits_in_place(item, wanted):
+        if (may_remove or _is_rekeyed(item, want)) if wanted is None else not _fits_in_place(item, wanted):
             to_remove[key] = item
         attachment = attachment_of(item)
         if attachment is not None:

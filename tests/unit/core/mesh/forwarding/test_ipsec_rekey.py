@@ -9,6 +9,7 @@ import pytest
 from core.effects import DumpKernel, Effect, Execute, SetTimer
 from core.events import KernelDumped, LinkUp, OpsDone
 from core.kernel.objects import FASTDP, EspAssociation, EspPolicy, KernelObject, OverlayFirewall, Refused, Tunnel, Verb
+from core.kernel.plan import plan
 from core.kernel.reconciler import RUN_TIMER
 from core.mesh.forwarding.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.protocol.messages import EspOffer, EspTaken, Hello
@@ -197,6 +198,16 @@ def test_deleted_security_association_is_rekeyed_instead_of_reinstalled() -> Non
     assert [offer.epoch for offer in sent(host.run_effects(host.fire_timer(TIMER + HIGH)), EspOffer)] == [1]
     host.run_effects(host.hears(1, EspOffer(1, SPI + 1)))
     assert host.esp_policy().spi == SPI + 1
+
+
+def test_replaced_key_is_removed_even_while_other_objects_must_stay() -> None:
+    host = EspHost()
+    host.connect()
+    host.run_effects(host.hears(1, EspOffer(0, SPI)))
+    inbound, old = sorted(host.associations(), key=lambda item: not item.is_inbound)
+    new, unknown = replace(old, spi=SPI + 1, epoch=1), replace(old, spi=SPI + 2, session=NEXT_SESSION)
+    ops = plan([new], [inbound, old, new, unknown], may_remove=False)
+    assert [(op.verb, op.object) for op in ops] == [(Verb.REMOVE, old)]
 
 
 def test_refused_new_key_is_requested_again_while_the_old_one_stays_in_use() -> None:
