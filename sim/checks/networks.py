@@ -15,7 +15,7 @@ and I38 check the result against the networks that the scenario names.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import NamedTuple
 
@@ -65,6 +65,7 @@ class NetworkChecks:
         if self._seen.get(host.index) == seen:
             return
         self._seen[host.index] = seen
+        new: list[Cidr] = []
         for key, record in replica.facts.of(host.config.peer, AttachmentRecord):
             endpoint = read_attachment_key(key)[0]
             if record.network and (host.index, endpoint) not in self._allocations:
@@ -72,7 +73,8 @@ class NetworkChecks:
                 _check_against_knowledge(host, replica, key, allocation)
                 self._check_unique(allocation)
                 self._allocations[host.index, endpoint] = allocation
-        self._check_joined(host, replica)
+                new.append(allocation.cidr)
+        self._check_joined(host, replica, new)
 
     def operated(self, host: Host) -> None:
         """Check a host's kernel after an operation. Raises: Violation."""
@@ -98,8 +100,11 @@ class NetworkChecks:
             if reported and is_complete and not has_conflict:
                 yield f"I26: {host.name} reports a conflict that does not exist: {reported[0].result}"
 
-    def _check_joined(self, host: Host, replica: Replica) -> None:
-        """Check the addresses that a host has just chosen for itself. Raises: Violation."""
+    def _check_joined(self, host: Host, replica: Replica, new: Sequence[Cidr]) -> None:
+        """Check the addresses that a host has just chosen for itself. Raises: Violation.
+
+        Those of its `new` containers may have been chosen later in the same event, and the host must then move.
+        """
         key, known = attachment_key(*EXPOSED), self.joined.networks
         own = replica.facts.get(host.config.peer, key, AttachmentRecord)
         records = (record for _, record in replica.facts.of(host.config.peer, JoinedRecord))
@@ -114,7 +119,7 @@ class NetworkChecks:
             # An address that the host has had may have returned from its disk or from a peer.
             if known.get((host.index, cidr)) != record.network:
                 allocation = self._allocation(host, replica, EXPOSED[0], record.network, record.address)
-                _check_against_knowledge(host, replica, key, allocation)
+                _check_against_knowledge(host, replica, key, allocation, later=new)
                 self._check_unique(allocation)
                 if allocation.slot in self._simulation.expected.allowed_duplicates:
                     self._simulation.expected.allowed_duplicates.add(address_text(cidr.address))
@@ -147,7 +152,9 @@ class NetworkChecks:
                     yield self._allocations[index, user.endpoint]
 
 
-def _check_against_knowledge(host: Host, replica: Replica, key: str, new: Allocation) -> None:
+def _check_against_knowledge(
+    host: Host, replica: Replica, key: str, new: Allocation, later: Sequence[Cidr] = ()
+) -> None:
     """Compare an allocation with the other attachments that its host knows. Raises: Violation."""
     others = [
         (record.network, cidr_of(text))
@@ -163,5 +170,5 @@ def _check_against_knowledge(host: Host, replica: Replica, key: str, new: Alloca
     own = [cidr.subnet for network, cidr in others if network == new.network]
     if own and new.cidr.subnet not in own:
         raise Violation(f"I26: {host.name} allocated {new.cidr} on {new.network}, which has {own[0]}")
-    if not own and any(network and cidr.subnet == new.cidr.subnet for network, cidr in others):
+    if not own and any(network and cidr.subnet == new.cidr.subnet for network, cidr in others if cidr not in later):
         raise Violation(f"I26: {host.name} gave {new.network} the subnet {new.cidr.subnet} of another network")
