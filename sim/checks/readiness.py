@@ -26,6 +26,10 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of, netns_of
 
+PROMPT_RECOVERIES = 2
+HOLD_DOWN_US = 32_000_000
+"""How long a container that keeps failing must stay healthy before it returns (`docs/how-to/dns.md`)."""
+
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
     """Yield a problem for each record that differs from what Docker reports."""
@@ -53,6 +57,12 @@ def is_ready(simulation: Simulation, host: Host, container: str) -> bool:
     """Return whether a container is ready according to Docker. One that Docker does not know is."""
     description = simulation.docker.of(host).get(container)
     return description is None or description.state == READY
+
+
+def may_be_held_down(simulation: Simulation, host: Host, container: str) -> bool:
+    """Return whether a container keeps failing, and has not been healthy for long enough since."""
+    recoveries_us = simulation.docker.recoveries_us.get((host.index, container), [])
+    return len(recoveries_us) > PROMPT_RECOVERIES and simulation.world.now_us - recoveries_us[-1] < HOLD_DOWN_US
 
 
 def _derived_differences(simulation: Simulation, host: Host, replica: Replica, item: Description) -> Iterator[str]:

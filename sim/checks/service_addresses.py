@@ -22,7 +22,7 @@ def serving_hosts_get_addresses(conditions: Conditions) -> Iterator[str]:
         if promised.is_gone:
             continue
         endpoints = [endpoint for host in informed for endpoint in endpoints_on(conditions.simulation, host, promised)]
-        healthy = [endpoint for endpoint in endpoints if endpoint.is_responding and endpoint.is_ready]
+        healthy = [endpoint for endpoint in endpoints if endpoint.is_healthy]
         missing = _missing_network if promised.network else _missing_subnets
         for host in informed:
             for place in missing(conditions, host, promised, healthy):

@@ -74,6 +74,12 @@ def test_a_brief_connection_does_not_excuse_a_link_that_is_held_too_long() -> No
         assert play(load(path.read_text("utf-8"))).violation.startswith("I40")
 
 
+def test_a_flapping_container_must_not_be_held_down_for_longer_than_the_manual_says() -> None:
+    path = Path(__file__).parents[3] / "sim/regressions/export-of-a-flapping-container.json"
+    with patch.multiple("core.containers.flap_damping", HOLD_FIRST_MS=64_000, HOLD_MAX_MS=64_000):
+        assert play(load(path.read_text("utf-8"))).violation.startswith("I39")
+
+
 def test_names_of_a_lost_host_must_go_even_if_the_agent_believes_that_it_is_reachable() -> None:
     network = network_with_service()
     network.perform(Split((C,)))
