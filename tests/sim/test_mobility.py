@@ -21,6 +21,11 @@ from sim.world.tunnels import TRANSPORTS
 from tests.sim.rare import A, B, build_scenario
 
 pytestmark = pytest.mark.nightly("large or long simulations")
+CLIENT_AND_TWO_HOLDERS = (
+    (15_000, actions.Attach(A, "client")),
+    (15_000, actions.Attach(B, "one")),
+    (15_000, actions.Attach(B, "two")),
+)
 HOSTS = 4
 ADDRESSES = ("10.2.1.7/24", "10.2.1.8/24")
 FAULTS_START_MS, FAULTS_END_MS = 15_000, 150_000
@@ -95,9 +100,7 @@ def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart()
     scenario = build_scenario(
         2,
         70,
-        (15_000, actions.Attach(A, "client")),
-        (15_000, actions.Attach(B, "one")),
-        (15_000, actions.Attach(B, "two")),
+        *CLIENT_AND_TWO_HOLDERS,
         (20_000, actions.Move(B, "one", "10.2.1.1/24")),
         (30_000, actions.Split((A,))),
         (31_000, actions.Move(B, "two", "10.2.1.1/24")),
@@ -112,9 +115,7 @@ def test_an_address_that_moved_unheard_is_announced_after_the_loss_of_the_journa
     scenario = build_scenario(
         2,
         70,
-        (15_000, actions.Attach(A, "client")),
-        (15_000, actions.Attach(B, "one")),
-        (15_000, actions.Attach(B, "two")),
+        *CLIENT_AND_TWO_HOLDERS,
         (20_000, actions.Move(B, "one", "10.2.1.1/24")),
         *((30_000, actions.Block(B, A, transport)) for transport in TRANSPORTS),
         (31_000, actions.Move(B, "two", "10.2.1.1/24")),
@@ -131,9 +132,7 @@ def test_neighbour_cache_is_corrected_after_an_undetected_path_failure() -> None
     scenario = build_scenario(
         2,
         70,
-        (15_000, actions.Attach(A, "client")),
-        (15_000, actions.Attach(B, "one")),
-        (15_000, actions.Attach(B, "two")),
+        *CLIENT_AND_TWO_HOLDERS,
         (35_000, actions.Move(B, "one", "10.2.1.1/24")),
         (40_000, actions.StallLink(B, A, 5_000)),
         (40_100, actions.Move(B, "two", "10.2.1.1/24")),
