@@ -12,8 +12,9 @@ checks that the acknowledged ones are among them.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import pairwise
 
-from core.containers.description import READY, STARTING, STOPPED, Description
+from core.containers.description import PAUSED, READY, STARTING, STOPPED, UNHEALTHY, Description
 from core.containers.listing import listed_id
 from core.facts.causes import Cause
 from core.facts.keys import attachment_key
@@ -26,9 +27,10 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of, netns_of
 
-PROMPT_RECOVERIES = 2
-HOLD_DOWN_US = 32_000_000
-"""How long a container that keeps failing must stay healthy before it returns (`docs/how-to/dns.md`)."""
+HOLD_DOWN_S = (0, 0, 0, 2, 4, 8, 16, 32)
+"""By its failures in a row, how long a container must stay healthy before it returns (`docs/how-to/dns.md`)."""
+FORGOTTEN_US = 120_000_000
+"""Failures before so long a time of health no longer count."""
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
@@ -61,8 +63,14 @@ def is_ready(simulation: Simulation, host: Host, container: str) -> bool:
 
 def may_be_held_down(simulation: Simulation, host: Host, container: str) -> bool:
     """Return whether a container keeps failing, and has not been healthy for long enough since."""
-    recoveries_us = simulation.docker.recoveries_us.get((host.index, container), [])
-    return len(recoveries_us) > PROMPT_RECOVERIES and simulation.world.now_us - recoveries_us[-1] < HOLD_DOWN_US
+    states, failures = simulation.docker.states.get((host.index, container), []), 0
+    for (began_us, before), (ended_us, state) in pairwise(states):
+        if state not in (READY, UNHEALTHY, PAUSED):
+            failures = 0
+        elif before == READY:
+            failures = 1 if ended_us - began_us >= FORGOTTEN_US else failures + 1
+    hold_down_s = HOLD_DOWN_S[min(failures, len(HOLD_DOWN_S) - 1)]
+    return hold_down_s > 0 and simulation.world.now_us < states[-1][0] + hold_down_s * 1_000_000
 
 
 def _derived_differences(simulation: Simulation, host: Host, replica: Replica, item: Description) -> Iterator[str]:

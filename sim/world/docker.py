@@ -5,15 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from core.containers.description import (
-    PAUSED,
-    READY,
-    UNHEALTHY,
-    Declaration,
-    Description,
-    ListedContainer,
-    RelaySettings,
-)
+from core.containers.description import STOPPED, Declaration, Description, ListedContainer, RelaySettings
 from core.effects import ListContainers, SetRelay
 from core.events import (
     ContainerInspected,
@@ -65,8 +57,8 @@ class DockerDaemons:
         """When the last report about each container on a network arrives. Its reports keep their order."""
         self.signalled: OrderedSet[tuple[int, str]] = OrderedSet()
         """The hosts and containers that have got their stop signal."""
-        self.recoveries_us: dict[tuple[int, str], list[int]] = {}
-        """When each attached container has become ready again, after being unhealthy or paused."""
+        self.states: dict[tuple[int, str], list[tuple[int, str]]] = {}
+        """The states that each host's attached containers have had, each with the virtual time at which it began."""
         self.listed: dict[int, dict[str, ListedContainer]] = {}
         """The list at each host's discovery socket, which outlasts the agent. Only hosts with Docker have one."""
         self._listed_life: dict[int, int] = {}
@@ -101,9 +93,10 @@ class DockerDaemons:
     def change(self, host: Host, container: str, description: Description | None) -> None:
         """Change a container, or remove it. An agent that is not connected misses the event."""
         self._begin(host)
-        before = self._containers[host.index].get(container)
-        if before and description and before.state in (UNHEALTHY, PAUSED) and description.state == READY:
-            self.recoveries_us.setdefault((host.index, container), []).append(self._world.now_us)
+        states = self.states.setdefault((host.index, container), [])
+        state = STOPPED if description is None else description.state
+        if not states or states[-1][1] != state:
+            states.append((self._world.now_us, state))
         event = _store(self._containers[host.index], container, description)
         if self._connected_life[host.index] == host.life:
             self._world.apply(host, event)

@@ -20,6 +20,7 @@ from sim.actions import (
     DropNetlinkEvents,
     Export,
     RemoveService,
+    SetContainerState,
     SetEndpointHealth,
     Split,
     StallDisk,
@@ -78,6 +79,33 @@ def test_a_flapping_container_must_not_be_held_down_for_longer_than_the_manual_s
     path = Path(__file__).parents[3] / "sim/regressions/export-of-a-flapping-container.json"
     with patch.multiple("core.containers.flap_damping", HOLD_FIRST_MS=64_000, HOLD_MAX_MS=64_000):
         assert play(load(path.read_text("utf-8"))).violation.startswith("I39")
+
+
+def flap(network: SimulatedNetwork, times: int) -> None:
+    for state in ["unhealthy", "ready"] * times:
+        network.perform(SetContainerState(A, "web", state))
+        network.wait(100)
+
+
+@pytest.mark.parametrize(
+    ("earlier_failures", "pause_ms", "failures", "bug"),
+    [(0, 0, 3, {"HOLD_FIRST_MS": 32_000}), (7, 125_000, 1, {"FORGET_MS": 600_000})],
+    ids=["first hold-down", "forgotten failures"],
+)
+def test_only_many_recent_failures_excuse_the_longest_hold_down(
+    earlier_failures: int, pause_ms: int, failures: int, bug: dict[str, int]
+) -> None:
+    def run() -> None:
+        network = network_with_service()
+        network.perform(SetContainerState(A, "web"))
+        flap(network, earlier_failures)
+        network.wait(pause_ms)
+        flap(network, failures)
+        network.wait(30_000)
+
+    run()
+    with patch.multiple("core.containers.flap_damping", **bug), pytest.raises(Violation, match="I39"):
+        run()
 
 
 def test_names_of_a_lost_host_must_go_even_if_the_agent_believes_that_it_is_reachable() -> None:
