@@ -90,7 +90,8 @@ def _is_in(cidrs: str, subnets: str) -> bool:
 
 def _is_attached(subject: _Subject, event: events.AttachRequested) -> bool:
     """I8 checks the addresses that were allocated. Another program may delete or replace a device unnoticed."""
-    is_moved = subject.pending.kind == "move-in" and not (subject.host.damage or subject.host.kernel.foreign)
+    replaced = [item.container for item in subject.host.kernel.foreign if isinstance(item, ContainerVeth)]
+    is_moved = subject.pending.kind == "move-in" and not (subject.host.damage or event.container in replaced)
     return not is_moved or all(cidr in _cidrs_of(subject.host, event.container) for cidr in event.addresses)
 
 
