@@ -243,6 +243,15 @@ def test_key_that_was_confirmed_after_the_next_offer_outlasts_later_offers() -> 
     assert sorted(item.epoch for item in host.associations()) == [0, 3, 4, 5]
 
 
+def test_confirmation_of_an_epoch_that_was_never_offered_retires_no_key() -> None:
+    host = EspHost()
+    host.connect()
+    host.hears(1, EspTaken(1))
+    host.advance(RETIRE_MS)
+    host.run_effects(host.fire_timer(TIMER + HIGH))
+    assert [item.epoch for item in host.associations()] == [0]
+
+
 def test_rekey_request_from_the_neighbour_triggers_a_new_offer() -> None:
     host = EspHost()
     host.connect()
