@@ -210,6 +210,12 @@ def test_replaced_key_is_removed_even_while_other_objects_must_stay() -> None:
     assert [(op.verb, op.object) for op in ops] == [(Verb.REMOVE, old)]
 
 
+def test_keys_of_a_previous_agent_do_not_replace_each_other() -> None:
+    # The kernel stores neither session nor epoch, so these are the same for all neighbours.
+    desired, other = (EspAssociation(address, True, SPI, 6784, "", -1, False) for address in ("10.0.0.8", "10.0.0.9"))
+    assert plan([desired], [desired, other], may_remove=False) == ()
+
+
 def test_refused_new_key_is_requested_again_while_the_old_one_stays_in_use() -> None:
     host = EspHost()
     host.connect()
