@@ -18,7 +18,7 @@ from core.ipam.address_range import universe_of
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Op, OpResult
 from core.services.health_checks import Check
-from core.services.services import TIMER, _next_request
+from core.services.services import FORMER_MS, TIMER, _next_request
 from core.types import RequestId, address_of, cidr_of
 from crdt.fact import Origin
 from tests.unit.core.busy_host import BusyHost
@@ -115,6 +115,23 @@ def test_rebound_service_forwards_to_its_old_target_until_the_new_one_is_healthy
     host.healthy = {f"{old}:80": (old,)}
     host.run_checks()
     assert host.listeners() == (), "the service does not fall back once it has switched to the new target"
+
+
+def test_rebound_service_sets_a_timer_to_drop_its_old_target() -> None:
+    host = Host()
+    old = host.attach("old")
+    host.healthy = {f"{old}:80": (old,)}
+    host.run_command(export("web", "80", "old"))
+    host.process(host.book.fire_timer(TIMER))
+    due_ms = host.book.now_ms + FORMER_MS
+    effects = host.book.happens(CommandReceived(RequestId(9), ServiceBind("web", ("absent",))))
+    assert SetTimer(TIMER, due_ms) in effects
+    host.process(effects)
+    assert host.listeners() == (Listener("tcp", "", 80, ((old, 80),)),)
+    host.book.advance(FORMER_MS)
+    host.process(host.book.fire_timer(TIMER))
+    host.settle()
+    assert host.listeners() == ()
 
 
 def test_a_restarted_agent_keeps_its_listeners_until_checks_have_run() -> None:
