@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from core.effects import Send
 from core.events import LinkDown
-from core.facts.keys import peer_key
-from core.facts.types import PeerRecord, put
+from core.facts.keys import link_key, peer_key
+from core.facts.types import LinkRecord, PeerRecord, put
 from core.mesh.routing.topology import TIMER
 from core.protocol.messages import Deltas, Routed, SpaceRefused
 from core.types import Address, LinkId, PeerName
@@ -39,13 +39,17 @@ def test_message_is_dropped_when_its_ttl_has_expired_or_there_is_no_route() -> N
     assert relay_of(Routed(LOW, PeerName("02:00:00:00:00:0f"), 1, BODY)) == []
 
 
-def triangle_with_a_held_link() -> Playbook:
-    """Return a host whose connection to `HIGH` has just closed, while `LOW` is still connected to both."""
+def triangle_with_a_held_link(*, has_data_path: bool = True) -> Playbook:
+    """Return a host whose connection to `HIGH` has just closed, while `LOW` is still connected to both.
+
+    `has_data_path` is whether frames pass between the two neighbours.
+    """
     host = Playbook()
     host.start()
     for number, peer, other in ((1, LOW, HIGH), (2, HIGH, LOW)):
         host.session(number, peer)
-        facts = [put(peer_key(), PeerRecord("peer", "1", 6783, 0)), link_to(ME), link_to(other)]
+        link = put(link_key(other), LinkRecord("10.0.0.9:6783", True, has_data_path, "fastdp"))
+        facts = [put(peer_key(), PeerRecord("peer", "1", 6783, 0)), link_to(ME), link]
         host.hears(number, Deltas((Stream.empty(Origin(peer, 1)).append(facts).delta(0),)))
     host.advance(5_000)
     host.fire_timer(TIMER)
@@ -57,6 +61,10 @@ def test_own_message_goes_around_a_held_link() -> None:
     host = triangle_with_a_held_link()
     assert host.replica.mesh.topology.message_hops[HIGH] == HIGH
     assert host.replica.mesh.send_to(HIGH, BODY)
+
+
+def test_detour_may_use_a_link_without_a_data_path() -> None:
+    assert triangle_with_a_held_link(has_data_path=False).replica.mesh.send_to(HIGH, BODY)
 
 
 def test_forwarded_message_takes_no_detour_because_it_could_loop() -> None:
