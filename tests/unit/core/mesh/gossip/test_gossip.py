@@ -186,14 +186,33 @@ def test_forged_announcement_cannot_overflow_the_incarnation_number() -> None:
     assert any("forged facts" in alarm for alarm in problem_lines(host.replica.mesh))
 
 
-def test_direct_path_that_has_missed_an_announcement_gets_a_digest_when_it_becomes_a_link() -> None:
-    host, writer = idle_host(), Writer()
+def host_with_an_uninformed_direct_path(writer: Writer) -> Playbook:
+    """Return a host whose second connection is a direct path that has missed an announcement."""
+    host = idle_host()
     session = host.replica.mesh.sessions.session(HIGH)
     session.own_need = session.their_need = PATH
     host.hears(1, Deltas((writer.publish("a"),)))
     host.advance(1_000)
     effects = host.fire_timer(ANNOUNCE)
     assert [send for send in of(effects, Send) if send.link == session.link] == []
+    return host
+
+
+def test_direct_path_that_has_missed_an_announcement_gets_a_digest_when_it_becomes_a_link() -> None:
+    writer = Writer()
+    host = host_with_an_uninformed_direct_path(writer)
     host.hears(2, Heartbeat(need=LINK))
     # Like the fact that publishes the link, any new fact makes the host look at its sessions.
     assert [len(sent(host.hears(1, Deltas((writer.publish(key),))), Digest)) for key in "bc"] == [1, 0]
+
+
+def test_direct_path_gets_no_digest_while_it_is_not_a_link() -> None:
+    writer = Writer()
+    host = host_with_an_uninformed_direct_path(writer)
+    assert sent(host.hears(1, Deltas((writer.publish("b"),))), Digest) == []
+
+
+def test_direct_path_that_has_missed_an_announcement_is_forgotten_when_it_closes() -> None:
+    writer = Writer()
+    host = host_with_an_uninformed_direct_path(writer)
+    assert sent_on(host.link_down(2) + host.hears(1, Deltas((writer.publish("b"),))), 2) == []
