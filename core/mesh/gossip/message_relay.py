@@ -41,7 +41,7 @@ class Relay:
 
     def _forward(self, message: Routed) -> bool:
         hop = self._topology.message_hops.get(message.destination)
-        if hop is not None and hop not in self._sessions.links and message.source == self._context.me:
+        if hop is not None and hop not in self._sessions.links and message.ttl == TTL_MAX:
             hop = self._detour(message.destination)
         link = None if hop is None else self._sessions.links.get(hop)
         if link is None:
@@ -53,7 +53,7 @@ class Relay:
     def _detour(self, destination: PeerName) -> PeerName | None:
         """Return a next hop that avoids the held links, which carry only frames. O(peers).
 
-        Only the sender does this. The neighbours of a stopped agent would otherwise pass a message among themselves.
+        Only the first hop does this, or the neighbours of a stopped agent would pass a message among themselves.
         """
         me = self._context.me
         return next_hops(only_links_to(self._topology.session_graph, me, self._sessions.links), me).get(destination)

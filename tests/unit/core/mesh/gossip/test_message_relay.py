@@ -70,3 +70,8 @@ def test_detour_may_use_a_link_without_a_data_path() -> None:
 def test_forwarded_message_takes_no_detour_because_it_could_loop() -> None:
     effects = triangle_with_a_held_link().hears(1, Routed(LOW, HIGH, 5, BODY))
     assert [send for send in of(effects, Send) if isinstance(send.message, Routed)] == []
+
+
+def test_own_message_that_has_come_back_takes_no_second_detour() -> None:
+    effects = triangle_with_a_held_link().hears(1, Routed(ME, HIGH, 5, BODY))
+    assert [send for send in of(effects, Send) if isinstance(send.message, Routed)] == []
