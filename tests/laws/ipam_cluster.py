@@ -23,7 +23,7 @@ from core.ipam.allocation.address_requests import AddressRequests
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.removal.takeover_votes import TakeoverVotes
 from core.protocol.messages import SpaceAsk, SpaceRefused
-from core.types import Address, Cidr, Instant, PeerName, RequestId
+from core.types import Address, Cidr, Instant, LinkId, PeerName, RequestId
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
 
@@ -65,6 +65,7 @@ class Host:
     probes: dict[int, tuple[Address, ...]] = field(default_factory=dict)
     foreign_devices: dict[Address, str] = field(default_factory=dict)
     is_network_slow: bool = False
+    connections: dict[PeerName, LinkId] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.boot()
@@ -163,6 +164,9 @@ class Host:
 
     def reachable(self, peer: PeerName) -> bool:
         return self.cluster.can_reach(self.name, peer)
+
+    def connection_to(self, peer: PeerName) -> LinkId | None:
+        return self.connections.get(peer)
 
     def vacate(self, then: Callable[[], None]) -> None:
         then()

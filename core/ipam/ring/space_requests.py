@@ -8,6 +8,7 @@ send requests at once.
 
 A host that has just failed still counts as reachable for a minute. In a small network, directly connected owners are
 therefore tried first, and an owner that does not respond within `PROMPT_MS` moves to the end of the queue.
+A request is repeated over each new connection to its owner, whose agent may have missed it during a restart.
 
 A grant arrives as a replicated record rather than as a response; the allocator then stops requesting the range.
 """
@@ -19,14 +20,13 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from core.context import Context
-from core.facts.keys import link_key
-from core.facts.types import NOBODY, LinkRecord
+from core.facts.types import NOBODY
 from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.ring.ring import Ring, rank_of
 from core.ipam.ring.ring_membership import RingMembership
 from core.ordered_set import OrderedSet
 from core.protocol.messages import SpaceAsk, SpaceRefused
-from core.types import Address, PeerName
+from core.types import Address, LinkId, PeerName
 
 TIMER = "ipam/ask"
 SILENCE_MS = 10_000
@@ -71,6 +71,8 @@ class _Request:
     """The donor has only `PROMPT_MS` to respond."""
     donor: PeerName | None = None
     """The owner whose response is outstanding; None during backoff."""
+    connection: LinkId | None = None
+    """The connection to the donor over which the request was last sent; None if it was relayed."""
     due_ms: int = 0
     """When to continue, on the monotonic clock."""
     asked_ms: int = 0
@@ -108,9 +110,13 @@ class SpaceRequests:
         self._set_timer()
 
     def changed(self) -> None:
-        """Start a new round of all resting requests, because the ring or reachability has changed."""
+        """Start a new round of all resting requests, because the ring or a link has changed, and repeat lost ones."""
         for request in self._requests.values():
-            if request.donor is None and not request.is_pausing:
+            if request.donor is not None:
+                # The deadline stays, so that an owner whose connection flaps is given up like any other.
+                if self._context.network.connection_to(request.donor) not in (None, request.connection):
+                    self._send(request, request.donor)
+            elif not request.is_pausing:
                 request.tried.clear()
                 self._advance(request)
         self._set_timer()
@@ -227,16 +233,15 @@ class SpaceRequests:
 
     def _advance(self, request: _Request) -> None:
         """Send the request to the next owner, or back off."""
-        lo, hi, exact = request.key
+        exact = request.key[2]
         request.is_pausing = False
         network, ranked = self._context.network, self._ranked(request)
-        message = SpaceAsk(lo, hi, exact, self._ring.ring_id, is_ephemeral=self._context.config.ephemeral_ms > 0)
         for index, (hint, owner) in enumerate(ranked):
             if self._membership.is_on_other_ring(owner):
                 request.tried[owner] = Outcome.ELSEWHERE
             elif not hint and not exact:
                 request.tried[owner] = Outcome.FULL
-            elif network.reachable(owner) and network.send_to(owner, message):
+            elif network.reachable(owner) and self._send(request, owner):
                 if request.tried:
                     self._context.mark("ipam.asked-next-owner")
                 has_choice = any(free and network.reachable(other) for free, other in ranked[index + 1 :])
@@ -251,6 +256,12 @@ class SpaceRequests:
             self._context.mark("ipam.nobody-gives")
         request.donor = None
         request.due_ms = self._context.at.mono_ms + REST_MS
+
+    def _send(self, request: _Request, owner: PeerName) -> bool:
+        """Send the request to an owner; return False if there is no route."""
+        network, is_ephemeral = self._context.network, self._context.config.ephemeral_ms > 0
+        request.connection = network.connection_to(owner)
+        return network.send_to(owner, SpaceAsk(*request.key, self._ring.ring_id, is_ephemeral=is_ephemeral))
 
     def _may_grant(self, owner: PeerName, key: WantedRange) -> bool:
         """Return whether `_advance` would send a request to an owner."""
@@ -268,7 +279,7 @@ class SpaceRequests:
                 (drawn,) = context.entropy.choices(range(len(ranked)), weights)
                 ranked.insert(0, ranked.pop(drawn))
         else:
-            ranked.sort(key=lambda entry: context.facts.get(context.me, link_key(entry[1]), LinkRecord) is None)
+            ranked.sort(key=lambda entry: context.network.connection_to(entry[1]) is None)
         return sorted(ranked, key=lambda entry: entry[1] in request.slow)
 
     def _set_timer(self) -> None:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord, put
 from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
 from core.ipam.ring.space_requests import REST_MS, SILENCE_MS
 from core.protocol.messages import SpaceRefused
-from core.types import address_of
+from core.types import LinkId, address_of
 from tests.laws.ipam_cluster import Cluster
 from tests.unit.core.ipam.clusters import fill, pending
 from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
@@ -37,6 +39,24 @@ def test_timed_out_space_request_is_sent_to_the_next_owner() -> None:
     cluster.now_ms += SILENCE_MS
     h1.fire("ipam/ask")
     assert [packet.destination for packet in cluster.packets] == [h3.name]
+
+
+def test_request_is_repeated_once_over_each_new_connection_and_keeps_its_deadline() -> None:
+    cluster = Cluster(2)
+    h1, h2 = cluster.hosts
+    h1.connections[h2.name] = LinkId(1)
+    fill(h1, 31)
+    h1.allocate("more")
+    due_ms, repeats = h1.timers["ipam/ask"], []
+    for port, connection in enumerate((1, 2, 2, 3)):
+        cluster.packets.clear()
+        cluster.now_ms += 1_000
+        h1.connections[h2.name] = LinkId(connection)
+        h1.context.write(put(peer_key(), PeerRecord("h1", "0", 7000 + port, 0)))
+        h1.do(h1.allocator.facts_changed)
+        repeats.append(len(cluster.packets))
+    assert repeats == [0, 1, 0, 1]
+    assert h1.timers["ipam/ask"] == due_ms
 
 
 def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
