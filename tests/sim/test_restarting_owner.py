@@ -8,14 +8,13 @@ import pytest
 
 from sim.actions import Attach, HostIndex, Kill, Start
 from sim.run import Run
-from sim.scenario import HostSpec, Scenario
+from sim.scenario import HostSpec
 from tests.sim.rare import SEEDS, A, B, C, build_scenario, hosts
 
 STAR = (HostSpec("h0"), HostSpec("h1", (A,)), HostSpec("h2", (A,)))
 
 
-def is_waiting(scenario: Scenario, host: HostIndex, at_ms: int) -> bool:
-    run = Run(scenario)
+def is_waiting(run: Run, host: HostIndex, at_ms: int) -> bool:
     run.until(at_ms)
     return bool(run.simulation.expected.pending[host])
 
@@ -25,12 +24,12 @@ def is_waiting(scenario: Scenario, host: HostIndex, at_ms: int) -> bool:
 def test_the_only_owner_is_asked_again_when_it_reconnects(layout: tuple[HostSpec, ...], seed: str) -> None:
     """If both ends dial, one connection replaces the other, and may lose what was sent over it."""
     steps = (10_000, Kill(A)), (10_500, Attach(B, "web", "net:10.32.0.0/28")), (13_000, Start(A))
-    scenario = replace(build_scenario(3, 30, *steps), seed=seed, hosts=layout)
-    assert is_waiting(scenario, B, 12_900)
-    assert not is_waiting(scenario, B, 15_000)
+    run = Run(replace(build_scenario(3, 30, *steps), seed=seed, hosts=layout))
+    assert is_waiting(run, B, 12_900)
+    assert not is_waiting(run, B, 15_000)
 
 
 @pytest.mark.parametrize("stopped", [A, B])
 def test_an_owner_that_is_connected_is_asked_before_one_whose_link_is_held(stopped: HostIndex) -> None:
     scenario = build_scenario(4, 30, (10_000, Kill(stopped)), (10_500, Attach(C, "web", "net:10.32.0.0/25")))
-    assert not is_waiting(scenario, C, 11_000)
+    assert not is_waiting(Run(scenario), C, 11_000)
