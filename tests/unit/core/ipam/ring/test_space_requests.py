@@ -8,9 +8,9 @@ from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
 from core.ipam.ring.space_requests import REST_MS, SILENCE_MS
-from core.protocol.messages import SpaceRefused
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import LinkId, address_of
-from tests.laws.ipam_cluster import Cluster
+from tests.laws.ipam_cluster import Cluster, Host
 from tests.unit.core.ipam.clusters import fill, pending
 from tests.unit.core.ipam.removal.rmpeer import remove, request_removal
 
@@ -57,6 +57,31 @@ def test_request_is_repeated_once_over_each_new_connection_and_keeps_its_deadlin
         repeats.append(len(cluster.packets))
     assert repeats == [0, 1, 0, 1]
     assert h1.timers["ipam/ask"] == due_ms
+
+
+def requests_after_a_change(host: Host) -> list[SpaceAsk]:
+    """Change a fact that makes a host check its requests, and return those that it sends."""
+    host.cluster.packets.clear()
+    host.context.write(put(peer_key(), PeerRecord("renamed", "0", 6783, 0)))
+    host.do(host.allocator.facts_changed)
+    return [packet.body for packet in host.cluster.packets if isinstance(packet.body, SpaceAsk)]
+
+
+def test_request_is_not_repeated_when_its_connection_closes() -> None:
+    h1, h2 = Cluster(2).hosts
+    h1.connections[h2.name] = LinkId(1)
+    h1.claim("a", "10.32.0.40/26")
+    del h1.connections[h2.name]
+    assert requests_after_a_change(h1) == []
+
+
+def test_all_relayed_requests_are_repeated_when_their_owner_connects() -> None:
+    h1, h2 = Cluster(2).hosts
+    addresses = ("10.32.0.40", "10.32.0.50")
+    for address in addresses:
+        h1.claim(address, f"{address}/26")
+    h1.connections[h2.name] = LinkId(1)
+    assert [request.lo for request in requests_after_a_change(h1)] == [address_of(address) for address in addresses]
 
 
 def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
