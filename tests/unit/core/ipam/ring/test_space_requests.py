@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from core.facts.keys import peer_key
@@ -82,6 +84,27 @@ def test_all_relayed_requests_are_repeated_when_their_owner_connects() -> None:
         h1.claim(address, f"{address}/26")
     h1.connections[h2.name] = LinkId(1)
     assert [request.lo for request in requests_after_a_change(h1)] == [address_of(address) for address in addresses]
+
+
+def test_reachable_owner_without_a_route_is_skipped_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(3)
+    h1, h2, h3 = cluster.hosts
+    send_to = h1.send_to
+    monkeypatch.setattr(h1, "send_to", lambda peer, body: peer != h2.name and send_to(peer, body))
+    fill(h1, 31)
+    h1.allocate("more")
+    assert [packet.destination for packet in cluster.packets] == [h3.name]
+
+
+@pytest.mark.parametrize("ephemeral_ms", [0, 60_000])
+def test_request_states_whether_its_sender_is_ephemeral(ephemeral_ms: int) -> None:
+    cluster = Cluster(2)
+    h1, _ = cluster.hosts
+    h1.config = replace(h1.config, ephemeral_ms=ephemeral_ms)
+    h1.boot()
+    h1.do(lambda: h1.allocator.allow_until(60_000) if ephemeral_ms else None)
+    h1.claim("a", "10.32.0.40/26")
+    assert [packet.body.is_ephemeral for packet in cluster.packets] == [ephemeral_ms > 0]
 
 
 def test_unreachable_owners_are_reported_with_advice_and_retried() -> None:
