@@ -8,6 +8,7 @@ from core.facts.keys import link_key, peer_key
 from core.facts.types import LinkRecord, PeerRecord, put
 from core.mesh.routing.topology import TIMER
 from core.protocol.messages import Deltas, Routed, SpaceRefused
+from core.protocol.wire import TTL_MAX
 from core.types import Address, LinkId, PeerName
 from crdt.fact import Origin
 from crdt.stream import Stream
@@ -68,7 +69,7 @@ def test_detour_may_use_a_link_without_a_data_path() -> None:
 
 
 def test_forwarded_message_takes_no_detour_because_it_could_loop() -> None:
-    effects = triangle_with_a_held_link().hears(1, Routed(LOW, HIGH, 5, BODY))
+    effects = triangle_with_a_held_link().hears(1, Routed(LOW, HIGH, TTL_MAX, BODY))
     assert [send for send in of(effects, Send) if isinstance(send.message, Routed)] == []
 
 
