@@ -182,9 +182,9 @@ def test_a_purge_names_a_command_that_restarts_a_placed_project(newest: DockerHo
         newest.cut_power()
         newest.start_docker()
     log = "/var/lib/shop/log"
-    newest("sh", "-c", f"({command}; echo status $?) >{log} 2>&1 </dev/null &")
-    eventually(lambda: "status " in newest("cat", log), "the end of the command", timeout_s=600)
-    assert newest("cat", log).endswith("status 0"), newest("cat", log)
+    newest("sh", "-c", f"({command}; echo finished with $?) >{log} 2>&1 </dev/null &")
+    eventually(lambda: "finished with " in newest("cat", log), "the end of the command", timeout_s=600)
+    assert newest("cat", log).endswith("finished with 0"), newest("cat", log)
     newest.stop_docker()
     newest.cut_power()
     newest.start_docker()
