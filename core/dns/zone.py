@@ -205,7 +205,7 @@ class Zone(Component):
         # A neighbour counts as connected only when its end of the link is published, which can follow its records.
         # A link that is held without a connection brings no records.
         neighbours = (read_link_key(key) for key, _ in context.facts.of(context.me, LinkRecord))
-        return len(self.connected) > 1 or not any(map(context.network.has_session, neighbours))
+        return len(self.connected) > 1 or all(context.network.connection_to(peer) is None for peer in neighbours)
 
     def _has_copied_records(self) -> bool:
         """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""

@@ -76,7 +76,7 @@ class LostLinks:
         """Return whether the link to a peer has ended, although the neighbours may still count it."""
         link = self._own_links.get(peer)
         # A link is also held if its connection closes after its path has failed, but then nothing uses it.
-        is_in_use = link is not None and (link.established or self._context.network.has_session(peer))
+        is_in_use = link is not None and (link.established or self._context.network.connection_to(peer) is not None)
         if is_in_use and _is_connected(link):
             return False
         return peer in (self.own_report or ()) or _is_connected(self._saved_link(peer))
