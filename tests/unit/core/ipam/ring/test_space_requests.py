@@ -43,30 +43,26 @@ def test_timed_out_space_request_is_sent_to_the_next_owner() -> None:
     assert [packet.destination for packet in cluster.packets] == [h3.name]
 
 
+def requests_after_a_change(host: Host) -> list[SpaceAsk]:
+    """Change a fact that makes a host check its requests, and return those that it sends."""
+    host.cluster.packets.clear()
+    host.cluster.now_ms += 1_000
+    host.context.write(put(peer_key(), PeerRecord(f"renamed at {host.cluster.now_ms}", "0", 6783, 0)))
+    host.do(host.allocator.facts_changed)
+    return [packet.body for packet in host.cluster.packets if isinstance(packet.body, SpaceAsk)]
+
+
 def test_request_is_repeated_once_over_each_new_connection_and_keeps_its_deadline() -> None:
-    cluster = Cluster(2)
-    h1, h2 = cluster.hosts
+    h1, h2 = Cluster(2).hosts
     h1.connections[h2.name] = LinkId(1)
     fill(h1, 31)
     h1.allocate("more")
     due_ms, repeats = h1.timers["ipam/ask"], []
-    for port, connection in enumerate((1, 2, 2, 3)):
-        cluster.packets.clear()
-        cluster.now_ms += 1_000
+    for connection in (1, 2, 2, 3):
         h1.connections[h2.name] = LinkId(connection)
-        h1.context.write(put(peer_key(), PeerRecord("h1", "0", 7000 + port, 0)))
-        h1.do(h1.allocator.facts_changed)
-        repeats.append(len(cluster.packets))
+        repeats.append(len(requests_after_a_change(h1)))
     assert repeats == [0, 1, 0, 1]
     assert h1.timers["ipam/ask"] == due_ms
-
-
-def requests_after_a_change(host: Host) -> list[SpaceAsk]:
-    """Change a fact that makes a host check its requests, and return those that it sends."""
-    host.cluster.packets.clear()
-    host.context.write(put(peer_key(), PeerRecord("renamed", "0", 6783, 0)))
-    host.do(host.allocator.facts_changed)
-    return [packet.body for packet in host.cluster.packets if isinstance(packet.body, SpaceAsk)]
 
 
 def test_request_is_not_repeated_when_its_connection_closes() -> None:
