@@ -10,6 +10,7 @@ PAGE = ROOT / "docs/explanation/architecture.md"
 INSTALLED_PACKAGES = ("adapters", "core", "crdt", "datapath", "sim")
 SOURCE_SUFFIXES = (".py", ".c", ".mjs")
 PATH = re.compile(r"`([\w.]+/[\w./*]*)`")
+FILE_NAME = re.compile(r"`([\w.]+\.\w+)`")
 WITH_SUBDIRECTORIES = "**"
 
 
@@ -26,11 +27,26 @@ def test_every_path_in_the_table_exists() -> None:
     assert missing == []
 
 
-def paths_in_table() -> list[str]:
-    """Return the directories and files that the page's first table names."""
+def test_every_file_name_in_a_row_stands_for_one_file_of_its_directories() -> None:
+    named = [(name, row) for row in table().splitlines() for name in FILE_NAME.findall(row)]
+    assert named
+    assert [name for name, row in named if len(files_of_row(name, row)) != 1] == []
+
+
+def table() -> str:
+    """Return the page's first table."""
     paragraphs = PAGE.read_text("utf-8").split("\n\n")
-    table = next(paragraph for paragraph in paragraphs if paragraph.startswith("|"))
-    return PATH.findall(table)
+    return next(paragraph for paragraph in paragraphs if paragraph.startswith("|"))
+
+
+def paths_in_table() -> list[str]:
+    """Return the directories and files that the table names."""
+    return PATH.findall(table())
+
+
+def files_of_row(name: str, row: str) -> set[Path]:
+    """Return the files with a name in the directories of a row."""
+    return {path for entry in PATH.findall(row) for path in ROOT.glob(f"{entry.removesuffix('/')}/{name}")}
 
 
 def covers(entry: str, directory: Path) -> bool:
