@@ -168,6 +168,8 @@ class ExpectedState:
         addresses = (pending.address,) if pending.address else returned
         if is_unaware:
             self.allowed_duplicates.add_all(addresses)
+        # A repeated request returns the addresses that its user has, also those from a ring that the host has left.
+        addresses = tuple(address for address in addresses if self.ring_of(host, user.name, address) in ("", ring))
         for address in addresses:
             self._allocate(address, Holder(host, user.name, ring))
         user.addresses = tuple(dict.fromkeys((*user.addresses, *addresses)))
