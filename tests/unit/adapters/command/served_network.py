@@ -46,6 +46,8 @@ from tests.unit.core.playbook import HIGH, ME, config, hello
 ROOT = Path(__file__).parents[4]
 HOST2, HOST3, HOST4 = HIGH, PeerName("02:00:00:00:00:0a"), PeerName("02:00:00:00:00:0b")
 START_MS = 1_800_000_000_000
+SHOWN_VERSION = "1.0.0"
+"""The version of all hosts, which is fixed because the tests quote it."""
 SESSION = "0011223344556677"
 POLICY = {
     "apiVersion": "networking.k8s.io/v1",
@@ -65,7 +67,7 @@ class Host(Driven):
 
 def healthy_host() -> Host:
     """Return host1, with the container `web`. It is connected to host2, which relays to host3 with `db`."""
-    host = Host(config(datapath=True, nickname="host1", version="0.7.0"))
+    host = Host(config(datapath=True, nickname="host1", version=SHOWN_VERSION))
     host.book.wall_ms = START_MS
     web = ("web", "ethwe", "/run/netns/web", ("10.32.0.7/24",), True, ("web.weave.local",))
     host.send_request(lambda request: AttachRequested(request, *web))
@@ -160,7 +162,8 @@ def free_port() -> int:
 
 
 def _facts_of(peer: PeerName, number: int, neighbours: Sequence[PeerName], container: str = "") -> Delta:
-    changes = [put(peer_key(), PeerRecord(f"host{number}", "0.7.0", 6783, 0)), put("id/self", ShortIdRecord(number))]
+    changes = [put(peer_key(), PeerRecord(f"host{number}", SHOWN_VERSION, 6783, 0))]
+    changes.append(put("id/self", ShortIdRecord(number)))
     changes += (put(link_key(other), LinkRecord("192.0.2.1:6783", True, True, "fastdp")) for other in neighbours)
     if container:
         text, name = f"10.32.0.{number}0", f"{container}.weave.local."

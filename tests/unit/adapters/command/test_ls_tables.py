@@ -27,10 +27,10 @@ def test_ls_has_a_table_of_hosts_and_one_of_containers(weave: Weave) -> None:
     hosts, containers, problems = weave.at_terminal("ls").out.split("\n\n")
     assert hosts.splitlines() == [
         "HOST   STATE          ADDRESS    TRANSPORT  ENCRYPTED  CONTAINERS  VERSION",
-        "host1  this host      -          -          -          2           0.7.0",
-        "host2  connected      192.0.2.2  fastdp     no         0           0.7.0",
-        "host3  via host2      -          -          -          1           0.7.0",
-        "host4  not connected  -          -          -          1           0.7.0",
+        "host1  this host      -          -          -          2           1.0.0",
+        "host2  connected      192.0.2.2  fastdp     no         0           1.0.0",
+        "host3  via host2      -          -          -          1           1.0.0",
+        "host4  not connected  -          -          -          1           1.0.0",
     ]
     assert containers.splitlines()[::2] == [
         "CONTAINER     HOST   ADDRESSES      DNS NAMES          STATE",
@@ -73,4 +73,4 @@ def test_locked_network_shows_who_admitted_each_host(tmp_path: Path, monkeypatch
     assert [line.split()[-1] for line in table[:5]] == ["BY", "password", "password", "host2", "host1"]
     assert (table[4].split()[:2], table[5]) == (["host4", "revoked"], "The network is locked.")
     assert status.startswith("host1 has 2 warnings. It reaches 2 other hosts. The network is locked.\n")
-    assert "host3 (connected through host2, version 0.7.0, locked, admitted by host2)" in piped
+    assert "host3 (connected through host2, version 1.0.0, locked, admitted by host2)" in piped
