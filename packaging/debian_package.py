@@ -31,6 +31,8 @@ versions, so that a second build would differ from the first.
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
+UPGRADE_CHECK = "adapters/shared/upgrade_check.py"
+"""`preinst` carries this module, and so needs Python before the package is unpacked."""
 COMPLETION = {
     "bash": "usr/share/bash-completion/completions/weave",
     "zsh": "usr/share/zsh/vendor-completions/_weave",
@@ -55,7 +57,8 @@ Version: {version}
 Architecture: {architecture}
 Maintainer: weavenet maintainers <root@localhost>
 Installed-Size: {size}
-Depends: python3 (>= {oldest}), python3 (<< {next}), libc6 (>= 2.28), nftables
+Pre-Depends: python3 (>= {oldest})
+Depends: python3 (<< {next}), libc6 (>= 2.28), nftables
 Recommends: iproute2
 Section: net
 Priority: optional
@@ -119,8 +122,11 @@ def pack(tree: Path, version: str, directory: Path, architecture: Architecture, 
     fields = {"oldest": PYTHONS[0], "next": f"3.{newest + 1}~", "size": size}
     _write(tree / "DEBIAN/md5sums", _md5sums(tree))
     _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture.name, **fields))
+    upgrade_check = (rootfs.ROOT / UPGRADE_CHECK).read_text()
     for name in SCRIPTS:
-        copy(Path(__file__).parent / "debian" / name, tree / "DEBIAN" / name, mode=0o755)
+        script = (Path(__file__).parent / "debian" / name).read_text()
+        script = script.replace("@VERSION@", version).replace("@UPGRADE_CHECK@", upgrade_check)
+        _write(tree / "DEBIAN" / name, script, mode=0o755)
     file = directory / f"weavenet_{version}_{architecture.name}.deb"
     # With xz it would be a sixth smaller, and take ten times as long.
     command = ("dpkg-deb", "--root-owner-group", "-Zzstd", f"-z{level}", "--build", tree, file)

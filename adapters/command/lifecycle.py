@@ -166,7 +166,9 @@ def upgrade(args: list[str]) -> int:
     parsed = Arguments("upgrade", args)
     parsed.expect()
     with _replacing_agent():
-        return upgrade.upgrade(runtime_directory(), password, force=parsed.has("--force"))
+        return upgrade.upgrade(
+            runtime_directory(), password, force=parsed.has("--force"), is_dry_run=parsed.has("--dry-run")
+        )
 
 
 def set_options(args: list[str]) -> int:

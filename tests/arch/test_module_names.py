@@ -31,6 +31,8 @@ MOVABLE = {
     "sim.explore.worker_process": "sim/explore/local_workers.py",
 }
 """Only the given file of the same version names each of these."""
+EMBEDDED = ("adapters.shared.upgrade_check",)
+"""The Debian package's `preinst` carries a copy."""
 STARTS_ITSELF = ("adapters.tools.lab.forward",)
 """These use `__name__`."""
 
@@ -38,7 +40,7 @@ STARTS_ITSELF = ("adapters.tools.lab.forward",)
 def test_the_lists_name_exactly_the_modules_that_can_be_run() -> None:
     paths = [path for package in INSTALLED_PACKAGES for path in (ROOT / package).rglob("*.py")]
     runnable = [module_of(path) for path in paths if MAIN_GUARD in path.read_text("utf-8")]
-    assert sorted(runnable) == sorted((*PERMANENT, *MOVABLE, *STARTS_ITSELF))
+    assert sorted(runnable) == sorted((*PERMANENT, *MOVABLE, *EMBEDDED, *STARTS_ITSELF))
 
 
 def test_a_movable_module_is_run_by_its_current_name() -> None:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from adapters.command.launch import container, daemon, running_agent, systemd, token
-from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_state, wait_for_reconnect
+from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, check_upgrade, fetch_agent_state, wait_for_reconnect
 from adapters.shared import agent_process, host_keys, saved_config
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.join_token import Invitation
@@ -48,6 +48,8 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
         raise Failure("this host is a Kubernetes node: change the Secret weave-passwd, and restart the DaemonSet")
     for warning in warnings_about(password):
         warn(warning)
+    # The new agent has the installed version.
+    check_upgrade()
     before, settings = fetch_agent_state(), last_settings()
     if "" in password.split(SEPARATOR) and host_keys.is_locked(settings.data):
         raise Failure(
