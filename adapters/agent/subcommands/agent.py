@@ -10,6 +10,7 @@ from adapters.agent.kubernetes import uninstall
 from adapters.agent.lifecycle import startup
 from adapters.agent.lifecycle.service_managers import remember
 from adapters.agent.subcommands.stop_and_reset import remove_all
+from adapters.agent.wiring import skipped_releases
 from adapters.shared.agent_process import (
     ALREADY_RUNNING,
     EXIT_RUNNING,
@@ -32,6 +33,7 @@ def agent(args: list[str]) -> int:
     ready_fd = startup.open_ready_fd(internal, os.environ)
     try:
         start = startup.resolve(args, internal, os.environ, is_awaited=ready_fd is not None)
+        skipped_releases.check_kernel_objects(start.settings)
     except (Failure, LaunchError, PasswordError, OSError) as error:
         main.report_to_launcher(ready_fd, str(error))
         if isinstance(error, PermissionError):
@@ -47,6 +49,7 @@ def agent(args: list[str]) -> int:
     settings.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_pid(settings.runtime)
     write_options(settings.runtime, start.args)
+    skipped_releases.record_check(settings.runtime)
     remember(settings.runtime, os.environ)
     try:
         status = main.run(start, ready_fd)
