@@ -10,11 +10,10 @@ from __future__ import annotations
 
 import itertools
 import operator
-import socket
 import struct
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from datapath.bpf import syscall
@@ -60,26 +59,13 @@ def translated(maps: Mapping[str, int]) -> Usage:
 
 
 def established(maps: Mapping[str, int]) -> Usage:
-    """Count the recently used open TCP connections. Raises: OSError.
-
-    An entry from `protect_tcp_flows` has no state, and counts once both ends have sent again.
-    """
+    """Count the recently used open TCP connections. Raises: OSError."""
     return _usage(maps[ESTABLISHED], STATE_BYTE)
 
 
 def moved_ports(maps: Mapping[str, int]) -> int:
     """Return how many connections have been given another source port since the map was created. Raises: OSError."""
     return int.from_bytes(syscall.map_lookup(maps[MOVE_COUNT], bytes(4), 8) or b"", "little")
-
-
-def protect_tcp_flows(maps: Mapping[str, int]) -> None:
-    """Copy the TCP connections that an agent before 0.13 has recorded to a new `established`. Raises: OSError.
-
-    Idle connections look like finished ones, so all are copied. The oldest go first, and will be evicted first.
-    """
-    entries = [entry for entry in _entries(maps[FLOWS]) if KEY.unpack(entry[0]) == (socket.IPPROTO_TCP,)]
-    entries.sort(key=lambda entry: FLOW.unpack(entry[1])[SEEN_AT])
-    syscall.map_update_all(maps[ESTABLISHED], entries)
 
 
 def _usage(map_fd: int, selector_at: int) -> Usage:
@@ -91,12 +77,3 @@ def _usage(map_fd: int, selector_at: int) -> Usage:
         is_counted = map(operator.mul, values[selector_at :: FLOW.size], is_connection)
         by_time.update(itertools.compress(memoryview(values).cast("I")[SEEN_AT::FLOW_WORDS], is_counted))
     return Usage(sum(count for seen, count in by_time.items() if seen >= since), syscall.map_shape(map_fd)[3])
-
-
-def _entries(map_fd: int) -> Iterator[tuple[bytes, bytes]]:
-    for keys, flows in syscall.map_batches(map_fd, KEY.size, FLOW.size):
-        yield from zip(_split(keys, KEY.size), _split(flows, FLOW.size), strict=True)
-
-
-def _split(data: bytes, size: int) -> list[bytes]:
-    return [data[at : at + size] for at in range(0, len(data), size)]

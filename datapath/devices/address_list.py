@@ -23,7 +23,7 @@ from datapath.netlink.interfaces import SCOPE_UNIVERSE, Interface, addresses
 
 
 def is_there(link: Interface) -> bool:
-    """Return whether an interface has a list. Versions up to 0.4.0 write none."""
+    """Return whether an interface has a list. One that Weave Net has created has none."""
     return link.alias.startswith(container_alias.PREFIX)
 
 

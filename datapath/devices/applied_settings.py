@@ -1,8 +1,8 @@
 """Records on the host end of a veth pair what the agent has applied to the container end.
 
 The records live as long as the pair, survive the agent and its journal, and are out of the container's reach. Each is
-one alternative name of the link, because earlier versions need the alias as it is, and because the kernel adds and
-deletes these names one by one:
+one alternative name of the link, because the alias identifies the container, and because the kernel adds and deletes
+these names one by one:
 
     vethwepl1a2b3c4,address,10.32.0.7+12
 

@@ -2,7 +2,7 @@
 
     NO_IPV4        `rp_filter`, with which Linux drops what arrives on a device without an IPv4 address. It exempts
                    packets from 0.0.0.0, so `datapath.firewall.agent_ports` drops those.
-    NO_IPV6        `disable_ipv6`. Unlike a missing link-local address, older versions undo it when they need IPv6.
+    NO_IPV6        `disable_ipv6`, which also removes the link-local address.
     NO_MULTICAST   The flag IFF_MULTICAST is cleared.
 
 These settings do not affect bridged frames, nor the packet sockets with which the agent probes and announces addresses.

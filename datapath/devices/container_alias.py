@@ -3,9 +3,6 @@
 They are the list of our addresses (`address_list.py`) and the bandwidth limits (`bandwidth_limits.py`):
 
     by weave:DIGEST,DIGEST,limits=RATE/BURST/RATE/BURST
-
-Versions up to 0.8.0 take the limits for the digest of an address that does not exist. They write either the list alone,
-or `weave-limits:RATE,BURST,RATE,BURST`.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ PREFIX = "by weave:"
 """Differs from our other aliases, because an agent may run inside a container and use this interface as its uplink."""
 ALL = "all"
 """Replaces a list that would not fit: one of more than 49 addresses, or of more than 36 beside the largest limits."""
-LIMITS_PREFIX, OLD_LIMITS_PREFIX = "limits=", "weave-limits:"
+LIMITS_PREFIX = "limits="
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +31,6 @@ class Records:
 
 def read(link: Interface) -> Records:
     """Return the records of an interface. Without a list, all its addresses are ours."""
-    if link.alias.startswith(OLD_LIMITS_PREFIX):
-        return Records(limits=_numbers(link.alias.removeprefix(OLD_LIMITS_PREFIX).split(",")))
     if not link.alias.startswith(PREFIX):
         return Records()
     digests, _, limits = link.alias.removeprefix(PREFIX).partition(LIMITS_PREFIX)

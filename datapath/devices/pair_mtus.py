@@ -1,8 +1,8 @@
 """Reads and changes the MTUs of a veth pair by the rules of `core.kernel.pair_mtus`.
 
 The host end records which MTU the agent has set (`applied_settings`), so a change can be interrupted at any point, and
-is completed by the next agent. A pair without that record was created by Weave Net or by a version up to 0.13.0, which
-never change the MTU of the host end. It therefore shows what they have set on both ends.
+is completed by the next agent. A pair without that record was created by Weave Net, which never changes the MTU of the
+host end. That end therefore shows what it has set on both.
 """
 
 from __future__ import annotations

@@ -92,27 +92,6 @@ def is_unlisted(applied: AppliedSettings, item: InnerObject) -> bool:
     return not is_listed and (UNLISTED, identity[0]) in applied.records
 
 
-def is_oversized(applied: AppliedSettings) -> bool:
-    """Return whether a pair has too many records. Version 0.13.0 has no limit."""
-    return applied.size_bytes(applied.records) > SIZE_MAX_BYTES
-
-
-def trim(applied: AppliedSettings) -> None:
-    """If a pair has too many records, delete the newest about routes, and then about addresses. Raises: OSError."""
-    if not is_oversized(applied):
-        return
-    excess_bytes = applied.size_bytes(applied.records) - LISTED_SIZE_MAX_BYTES
-    for kind in (ROUTE, ADDRESS):
-        candidates = [record for record in applied.records if kind in record[:2] and record[0] != UNLISTED]
-        surplus = []
-        while candidates and excess_bytes > 0:
-            surplus.append(candidates.pop())
-            excess_bytes -= applied.size_bytes(surplus[-1:])
-        if surplus:
-            applied.add((UNLISTED, kind))
-            applied.discard(*surplus)
-
-
 def container_end(host_end: Interface, netns: str) -> Interface | None:
     """Return the container end under its present name; None if it has left the namespace. Raises: OSError."""
     return run_in(netns, lambda: interfaces.find_local_peer(host_end))

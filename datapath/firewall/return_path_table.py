@@ -117,7 +117,7 @@ def _write(table: _Table) -> None:
 
 
 def _remove_tables_of_former_addresses() -> None:
-    """No check visits these tables. Those that version 0.14.0 has written would take the clients of the new address."""
+    """No check visits these tables, so nothing else would remove them."""
     current = {address.cidr.partition("/")[0] for address in interfaces.addresses()}
     for name in nftables_netlink.table_names(FAMILY):
         ours = NAME.fullmatch(name)

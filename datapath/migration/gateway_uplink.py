@@ -54,7 +54,7 @@ def remove() -> None:
     if (link := find(OUTER)) is not None:
         delete(link.index)
     if nftables.list_table("inet", TABLE) is not None:
-        iptables_accept.ensure((4,), obsolete=RULES)
+        iptables_accept.remove(*RULES)
         nftables.remove_table("inet", TABLE)
 
 

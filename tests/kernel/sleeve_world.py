@@ -49,7 +49,7 @@ class Tagged:
     target: int
     """The short ID of the egress host, or 0 for the source's broadcast tree."""
     ttl: int
-    """0 to 63: the base of the TTL, which is all that agents before 0.14 know."""
+    """0 to 63: the base of the TTL."""
     frame: bytes
     """Ethernet frame without the tags."""
     ttl_steps: int = 0

@@ -105,7 +105,7 @@ class RealContainer(Container):
         return self.namespace.run(lambda: sh("ip", *args))
 
     def forget_records(self) -> None:
-        """Make the pair look like one of version 0.13.0."""
+        """Make the pair look like one of Weave Net, which has no records."""
         settings = self.host.run(lambda: applied_settings.read(PAIR.host_ifname))
         assert settings is not None
         self.host.run(lambda: settings.discard(*settings.records))
@@ -157,7 +157,7 @@ def test_mtu_that_was_set_on_both_ends_stays(container: RealContainer) -> None:
 
 @ONLY_REAL
 @pytest.mark.parametrize(("own", "expected"), [(MTU, (LOWER, LOWER)), (1300, (1300, 1300)), (1200, (LOWER, 1200))])
-def test_pair_of_0_13_0_follows_if_both_ends_agree(
+def test_pair_without_records_follows_if_both_ends_agree(
     container: RealContainer, own: int, expected: tuple[int, int]
 ) -> None:
     container.forget_records()

@@ -46,7 +46,7 @@ from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import UnderlayCache
 from datapath.driver import KernelDriver
-from datapath.firewall import dns_redirect, retired_tables, return_path
+from datapath.firewall import dns_redirect, return_path
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.monitor import Monitor
 from datapath.sleeve.process import Sleeve
@@ -92,9 +92,6 @@ def create_components(
     jobs = [
         PeriodicJob("the check for bridge loops", Problem.BRIDGE_LOOP, driver.loops.check, 1, log.write),
         PeriodicJob("raising the neighbour cache limits", Problem.NEIGHBOUR_CACHE, raise_limits, 5, log.write),
-        PeriodicJob(
-            "removing the firewall tables of older versions", Problem.FIREWALL, retired_tables.check, 60, log.write
-        ),
         DiskWatch(settings.data, log.write),
         Reporter(loop.problems),
         Alarm(Problem.FIREWALL, driver.udp_flows.alarm),

@@ -5,7 +5,7 @@ them, so a small probe substitutes for a full-size one while nothing calls the p
 
 In doubt, all probes have full size until the neighbour echoes the number of one in its stamp. If they are lost, the
 neighbour receives no probes at all, and detects that like any other failure. No timer is involved, so this works at any
-round-trip time. Versions up to 0.7.1 echo nothing, and get substitutes only on an idle path.
+round-trip time.
 """
 
 from __future__ import annotations

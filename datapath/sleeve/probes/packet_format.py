@@ -10,8 +10,8 @@ that frame includes a keyed hash:
     byte 4-11   identifies the tunnel and the direction (`datapath.sleeve.keys.tag`)
     byte 12-19  counter, ascending
     byte 20-35  keyed BLAKE2b hash of all other bytes
-    byte 36-37  maximum time until the next probe in milliseconds, big-endian; weavenet 0.1.0 sends 0
-    byte 38-45  stamp for measuring the round-trip time and the loss; versions up to 0.7.1 send zeros
+    byte 36-37  maximum time until the next probe in milliseconds, big-endian
+    byte 38-45  stamp for measuring the round-trip time and the loss
     byte 46-    zero padding; a full-size probe tests whether the largest frames get through
 
 A stamp (`core.mesh.transports.link_meter`) has the probe's number (2 bytes), the echoed number (2), the time for which
@@ -39,8 +39,7 @@ neighbour on a stream."""
 MESSAGE = struct.Struct("!BH")
 """Kind and value of a message."""
 PAUSE = struct.Struct("!H")
-"""Follows the flags of a probe: milliseconds until the next one at the latest. Version 0.1.0 neither sends nor reads
-it."""
+"""Follows the flags of a probe: milliseconds until the next one at the latest."""
 SMALL_SIZE = 46
 """Payload of a small probe in bytes; it makes an Ethernet frame of the smallest size."""
 IPV6_SIZE = 16

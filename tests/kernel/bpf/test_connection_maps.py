@@ -143,18 +143,6 @@ def test_idle_connection_is_not_counted(programs: Programs, monkeypatch: pytest.
     assert (copies(programs), programs.established_connections()) == (1, 0)
 
 
-def test_entries_without_tcp_state_are_protected_but_not_counted(programs: Programs) -> None:
-    assert send(programs, ">S")
-    assert send(programs, ">U")
-    connection_maps.protect_tcp_flows(programs._maps)
-    assert (copies(programs), programs.established_connections()) == (1, 0)
-    churn(programs)
-    assert send(programs, "<A >A")
-    assert programs.established_connections() == 1
-    assert send(programs, "<FA >FA")
-    assert copies(programs) == 0
-
-
 def test_doctor_warns_of_many_recently_used_open_connections_but_not_of_a_full_map(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -27,8 +27,6 @@ def world() -> Iterator[PolicyWorld]:
         sh("ip", "-n", world.out.name, "route", "add", "default", "via", world.ingress_ip)
         sh("ip", "-n", world.far.name, "route", "add", "default", "via", world.egress_ip)
         assert world.a.sh("nft", OTHER).returncode == 0
-        # This is the routing rule that version 0.4.0 leaves behind.
-        sh("ip", "-n", world.a.name, "rule", "add", "pref", "50", "fwmark", "0x2000000/0x2000000", "blackhole")
         with world.foreign_rules("nft", "-P FORWARD DROP", "-A FORWARD ! -i weave ! -o weave -j ACCEPT"):
             world.a.create(NatRules("weave", (RANGE,), (RANGE,)))
             world.set_listeners(Listener("tcp", "", 80, ((THREE, PORTS[0]),)))

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import ContainerAddress, ContainerVeth, Done, KernelObject, Op, Verb
+from core.kernel.objects import ContainerAddress, Done, KernelObject, Op, Verb
 from core.kernel.plan import plan
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -48,7 +47,7 @@ def test_address_is_removed_only_if_the_agent_added_it(host: Host, cidr: str) ->
     assert pending_ops(host) == ()
 
 
-def test_interface_from_an_older_version_gets_its_address_list_in_place(host: Host) -> None:
+def test_interface_without_an_address_list_gets_one_in_place(host: Host) -> None:
     (container,) = host.containers
     sh("ip", "-n", container.name, "link", "set", "ethwe", "alias", "")
     (op,) = pending_ops(host)
@@ -63,16 +62,3 @@ def test_all_addresses_count_as_managed_if_the_address_list_overflows(host: Host
         *(ContainerAddress(container.name, "ethwe", container.path, f"10.33.0.{last}/12") for last in range(60))
     )
     assert len(pending_ops(host)) == 60
-
-
-@pytest.mark.parametrize("alias", ["weave-limits:8000000,800000,0,0", "by weave:all"])
-def test_limits_of_version_0_8_0_converge_in_place_whichever_record_has_won(host: Host, alias: str) -> None:
-    desired = [
-        replace(item, limits=(8_000_000, 800_000, 0, 0)) if isinstance(item, ContainerVeth) else item
-        for item in wanted(host)
-    ]
-    host.create(*(item for item in desired if isinstance(item, ContainerVeth)))
-    sh("ip", "-n", host.containers[0].name, "link", "set", "ethwe", "alias", alias)
-    (op,) = plan(desired, host.observe(), may_remove=True)
-    assert (op.verb, host.execute(op.verb, op.object)) == (Verb.CHANGE, Done())
-    assert plan(desired, host.observe(), may_remove=True) == ()

@@ -11,10 +11,9 @@ import pytest
 
 from core.attach.interface_settings import ROUTES_MAX
 from core.kernel.objects import ContainerAddress, ContainerRoute, KernelObject
-from datapath.devices import applied_settings
 from datapath.netns import opened
-from tests.kernel.datapath_world import MTU, Host, sh
-from tests.kernel.pods import NUMBER, OTHER_MAC, RealPod, crashes_in
+from tests.kernel.datapath_world import Host, sh
+from tests.kernel.pods import NUMBER, OTHER_MAC, RealPod
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
@@ -50,14 +49,6 @@ def is_listed(host: Host, pod: RealPod) -> bool:
 def destinations(pod: RealPod) -> set[str]:
     families = (json.loads(pod.ip("-j", family, "route", "show", "proto", "87")) for family in ("-4", "-6"))
     return {route["dst"] for routes in families for route in routes}
-
-
-def record_like_0_13_0(host: Host, pod: RealPod, records: list[applied_settings.Record]) -> None:
-    applied = host.run(lambda: applied_settings.read(pod.pair.host_ifname))
-    assert applied is not None
-    host.run(lambda: applied.discard(("unlisted", "route"), ("unlisted", "address")))
-    host.run(lambda: applied.add(*records))
-    assert not is_listed(host, pod)
 
 
 @pytest.mark.parametrize("kinds", [(ipv4_routes,), (ipv6_routes,), (addresses,), (addresses, ipv6_routes)])
@@ -115,34 +106,8 @@ def test_namespace_without_a_path_does_not_fail_the_dump(host: Host) -> None:
         assert {pod.pair, pod.ipv4} <= set(pod.observe())
 
 
-def test_addresses_that_0_13_0_has_recorded_are_cut_short_too(host: Host) -> None:
-    pod = RealPod(host)
-    many = addresses(pod)
-    pod.reconcile(*many)
-    record_like_0_13_0(host, pod, [("address", item.cidr) for item in many])
-    pod.reconcile(*many)
-    assert is_listed(host, pod)
-
-
 def test_route_without_a_record_is_observed_once(host: Host) -> None:
     pod = RealPod(host)
     pod.reconcile(*ipv4_routes(pod))
     keys = [item.key for item in pod.observe()]
     assert len(keys) == len(set(keys))
-
-
-def test_records_of_0_13_0_are_cut_short_wherever_the_agent_is_killed(host: Host) -> None:
-    pod = RealPod(host)
-    routes = ipv4_routes(pod)
-    pod.reconcile(*routes)
-    pod.set_link("eth0", OTHER_MAC, MTU)
-    pod.delete(pod.ipv6)
-    records: list[applied_settings.Record] = [("route", route.destination, route.gateway) for route in routes]
-    before, observed = pod.inside(), set(pod.observe()) - {pod.pair}
-    record_like_0_13_0(host, pod, records)
-    for _ in crashes_in(lambda: pod.reconcile(*routes)):
-        assert observed <= set(pod.observe())
-        pod.reconcile(*routes)
-        assert is_listed(host, pod)
-        assert pod.inside() == before
-        record_like_0_13_0(host, pod, records)

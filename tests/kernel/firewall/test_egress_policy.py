@@ -10,7 +10,6 @@ import pytest
 from core.kernel.policy_objects import EgressFirewall, EgressRule, EgressRules, SetId
 from datapath.firewall import egress_policy
 from datapath.firewall.nftables_cache import NftablesCache
-from datapath.packet_mark import PENDING
 from tests.kernel.new_namespace import in_new_namespace, run, show
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -18,9 +17,8 @@ pytestmark = NEEDS_PRIVILEGES
 
 
 @in_new_namespace
-def test_duplicate_and_outdated_routing_rules_are_replaced() -> None:
-    for device in "", "iif weave":
-        run(f"ip rule add priority 50 fwmark {PENDING}/{PENDING} {device} blackhole")
+def test_routing_rule_is_installed_once_and_removed() -> None:
+    egress_policy.ensure_routing_rule("weave")
     egress_policy.ensure_routing_rule("weave")
     assert [rule["iif"] for rule in show("ip rule") if rule["priority"] == 50] == ["weave"]
     assert egress_policy.has_routing_rule()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.kernel.nat_objects import NatRules
-from datapath.firewall import iptables_accept, nat
+from datapath.firewall import nat
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.firewall.commands import run
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -21,17 +21,6 @@ def test_an_exposed_host_blocks_the_configured_default_bridge_of_docker(host: Na
     assert host.run(lambda: nat.observe(docker_bridge="dock1")) == NAT_RULES
     rules = run(host, f"nft list table inet {nat.TABLE}")
     assert ('iifname "dock1"' in rules, "docker0" in rules) == (True, False)
-
-
-def test_legacy_mark_only_accept_rule_is_replaced_after_an_upgrade(host: Namespace) -> None:
-    run(host, "iptables-nft -P FORWARD DROP")
-    host.run(lambda: nat.ensure(NAT_RULES))
-    assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.args).returncode == 0
-    assert host.run(nat.observe) != NAT_RULES
-    host.run(lambda: nat.ensure(NAT_RULES))
-    assert host.run(nat.observe) == NAT_RULES
-    rules = run(host, "iptables-nft -S FORWARD").splitlines()[1:]
-    assert [rule.split()[2:4] for rule in rules] == [["-o", "weave"], ["-i", "weave"]]
 
 
 def test_guarded_subnet_is_observed_and_a_missing_guard_is_noticed(host: Namespace) -> None:
