@@ -26,6 +26,7 @@ DIRECTORIES = {
     "tests/machines/": "test-machines",
     "tests/migration/": "test-migration",
     "tests/sim/": "test",
+    "tests/stored_data/": "test",
     "tests/unit/": "test",
     "tests/unit/sim/": "test-system",
 }
