@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any, NewType, TypeVar
 
 from core.errors import PeerFault
-from core.formats.stored_names import ADDED_FIELDS, DROPPED_FIELDS, stored_field, stored_name
+from core.formats.stored_names import DROPPED_FIELDS, stored_field, stored_name
 from core.protocol import wire
 from core.protocol.messages import Message
 from crdt.fact import Delta
@@ -172,15 +172,8 @@ def _named(kind: type) -> Codec:
         except ValueError as error:
             raise PlainError(str(error)) from None
 
-    added = ADDED_FIELDS.get(kind.__name__, ())
-    omitted = {field.name: field.default for field in fields(kind) if field.name in added} if added else {}
-
     def plain(value: object) -> object:
-        record = {key: codec.plain(getattr(value, name)) for key, (name, codec) in written.items()}
-        for name, default in omitted.items():
-            if getattr(value, name) == default:
-                del record[stored_field(name)]
-        return record
+        return {key: codec.plain(getattr(value, name)) for key, (name, codec) in written.items()}
 
     return Codec(plain, typed)
 

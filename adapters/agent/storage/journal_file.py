@@ -22,7 +22,7 @@ from types import NoneType
 from urllib.parse import quote
 
 from adapters.agent.part import StartError
-from adapters.agent.storage.sqlite_tables import ignore_strict, is_typed, with_strict, without_strict
+from adapters.agent.storage.sqlite_tables import ignore_strict, is_typed, without_strict
 from adapters.shared.wal_index import convert_index, create_index
 from core.config import Recovered
 from core.effects import Persist
@@ -445,8 +445,7 @@ def _check_schema(path: Path, database: sqlite3.Connection) -> None:
     if database.execute("SELECT count(*) FROM sqlite_master").fetchone()[0] == 0:
         database.execute("BEGIN IMMEDIATE")
         for statement in _SCHEMA:
-            # Version 0.1.0 accepts a file only if its tables were created with these statements.
-            database.execute(with_strict(statement))
+            database.execute(statement)
         database.execute(f"PRAGMA application_id = {APPLICATION_ID}")
         database.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
         database.execute("COMMIT")

@@ -1,6 +1,6 @@
 """SQLite helpers for the journal and the history: compatibility with SQLite 3.31 and later, and row type checks.
 
-weavenet 0.1.0 created `STRICT` tables, which enforce column types and require SQLite 3.37. Their rows are stored as in
+Existing files may have `STRICT` tables, which enforce column types and require SQLite 3.37. Their rows are stored as in
 any other table, so an older SQLite can read them once the `STRICT` keyword is removed from the schema.
 """
 
@@ -14,14 +14,6 @@ BUSY_S = 2.0
 """How long to wait if another program has a transaction open on the file."""
 STRICT_SINCE = (3, 37)
 """The first version of SQLite with `STRICT` tables."""
-
-
-def with_strict(statement: str) -> str:
-    """Add `STRICT` to a CREATE TABLE statement, as version 0.1.0 did, if this SQLite supports it."""
-    if sqlite3.sqlite_version_info < STRICT_SINCE or not statement.startswith("CREATE TABLE"):
-        return statement
-    head, mark, options = statement.rpartition(")")
-    return f"{head}{mark} STRICT{',' if options else ''}{options}"
 
 
 def without_strict(statement: str) -> str:

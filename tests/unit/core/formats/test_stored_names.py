@@ -50,10 +50,10 @@ def test_description_of_0_8_0_is_read_without_its_dropped_fields() -> None:
     assert codec_of(Description).typed(recorded) == Description("c", "web", "ready", service="web")
 
 
-def test_aes_gcm_association_is_recorded_as_in_0_8_0() -> None:
+def test_association_that_was_recorded_without_a_cipher_has_aes_gcm() -> None:
     codec = codec_of(EspAssociation)
     aes = EspAssociation("10.0.0.9", True, 0x1000, 6784, "s", 0, from_dialler=True)
     recorded = {"address": "10.0.0.9", "is_inbound": True, "spi": 0x1000, "port": 6784, "session": "s", "epoch": 0}
-    assert codec.plain(aes) == {**recorded, "from_dialler": True, "size_bytes": 0}
+    assert codec.typed({**recorded, "from_dialler": True, "size_bytes": 0}) == aes
     chacha = replace(aes, cipher=EspCipher.CHACHA20_POLY1305)
     assert codec.typed(codec.plain(chacha)) == chacha

@@ -12,7 +12,6 @@ import pytest
 from adapters.agent.storage import history as history_module
 from adapters.agent.storage.history_reader import HistoryError, past
 from adapters.agent.storage.journal import Journal
-from adapters.agent.storage.sqlite_tables import with_strict
 from core.effects import Persist
 from core.types import Instant, Ticket
 from crdt.fact import Change, Origin
@@ -217,7 +216,9 @@ def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> Non
         pytest.skip("this SQLite does not support STRICT tables")
     with sqlite3.connect(path) as database:
         for statement in history_module._SCHEMA:
-            database.execute(with_strict(statement))
+            head, mark, options = statement.rpartition(")")
+            strict = f"{head}{mark} STRICT{',' if options else ''}{options}"
+            database.execute(strict if statement.startswith("CREATE TABLE") else statement)
         database.execute(f"PRAGMA application_id = {history_module.APPLICATION_ID}")
         database.execute("PRAGMA user_version = 1")
     database.close()

@@ -139,7 +139,7 @@ def test_event_is_queued_for_writing_before_it_is_handled(tmp_path: Path) -> Non
 
 
 def test_recording_stops_at_the_size_limit_and_records_the_reason(tmp_path: Path) -> None:
-    size_max = END_SIZE + 1_500
+    size_max = END_SIZE + 2_000
     harness = RecorderHarness(tmp_path / "file", size_max)
     harness.begin()
     for number in range(100):

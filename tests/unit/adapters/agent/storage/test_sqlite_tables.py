@@ -9,7 +9,7 @@ import pytest
 
 from adapters.agent.storage import sqlite_tables as tables
 from adapters.agent.storage.journal_file import _SCHEMA
-from adapters.agent.storage.sqlite_tables import ignore_strict, with_strict, without_strict
+from adapters.agent.storage.sqlite_tables import ignore_strict, without_strict
 from tests.support.feature_probes import sqlite_has_strict_tables
 from tests.unit.adapters.agent.storage.journals import JournalHarness
 
@@ -22,7 +22,7 @@ SCHEMA_0_1_0 = (
     "body BLOB, PRIMARY KEY (stream, key)) STRICT, WITHOUT ROWID",
     "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
 )
-"""The exact schema that version 0.1.0 requires."""
+"""The schema of the journals that releases up to 0.17.0 have created."""
 requires_strict = pytest.mark.skipif(not sqlite_has_strict_tables(), reason="this SQLite lacks STRICT tables")
 
 
@@ -39,32 +39,14 @@ def test_schema_equals_that_of_0_1_0_without_strict() -> None:
 
 
 @requires_strict
-def test_new_journal_has_the_exact_schema_that_0_1_0_requires(tmp_path: Path) -> None:
-    assert tuple(map(with_strict, _SCHEMA)) == SCHEMA_0_1_0
-    JournalHarness(tmp_path / "journal.db").close()
-    assert statements(tmp_path / "journal.db") == sorted(SCHEMA_0_1_0)
-
-
-def test_journal_survives_an_sqlite_upgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    path = tmp_path / "journal.db"
-    with monkeypatch.context() as older:
-        older.setattr(tables, "STRICT_SINCE", (99, 0))
-        harness = JournalHarness(path)
-        assert harness.commit(harness.write_fact("a")) is None
-        harness.close()
-    assert statements(path) == sorted(_SCHEMA)
-    reopened = JournalHarness(path)
-    assert reopened.journal.recovered_notes == ()
-    assert reopened.store == harness.store
-    reopened.close()
-
-
-@requires_strict
 def test_journal_survives_an_sqlite_downgrade(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "journal.db"
-    harness = JournalHarness(path)
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("adapters.agent.storage.journal_file._SCHEMA", SCHEMA_0_1_0)
+        harness = JournalHarness(path)
     assert harness.commit(harness.write_fact("a")) is None
     harness.close()
+    assert statements(path) == sorted(SCHEMA_0_1_0)
     monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
     reopened = JournalHarness(path)
     assert reopened.journal.recovered_notes == ()
