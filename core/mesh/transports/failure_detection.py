@@ -21,8 +21,7 @@ SILENT_MS = 2_500
 SLOW_SILENT_MS = 9_250
 """The same where slow detection is harmless: ten seconds in total for a neighbour that probes once a second."""
 IDLE_INTERVAL_MS = 2_000
-"""Time between probes of a transport that has been down for `IDLE_AFTER_MS`. Recovery is still noticed in time. 0.1.0
-would treat a longer pause as a failure, and it may be receiving our probes."""
+"""Time between probes of a transport that has been down for `IDLE_AFTER_MS`. Recovery is still noticed in time."""
 IDLE_AFTER_MS = 30_000
 LATE_AFTER_MS = 750
 """A reply is requested from a neighbour whose probe is this late."""
@@ -52,9 +51,9 @@ class Pace(NamedTuple):
 
     interval_ms: int
     """Time between probes while the transport is up."""
-    old_interval_ms: int
-    """Time between probes while the transport is down, or if the neighbour does not announce its pace. Such a neighbour
-    is expected to keep the same interval."""
+    down_interval_ms: int
+    """Time between probes while the transport is down. It is expected of the neighbour too, until that announces
+    its own."""
     silent_ms: int
     """How long a neighbour may be silent beyond the announced time."""
 
@@ -85,9 +84,6 @@ class Liveness:
     - If we use the transport and the neighbour probes less often, each of our probes requests a reply. Only those
       replies then count as a sign of life. One end can thus monitor a path closely while the other end does not use it.
     - If the neighbour's probe is late, we send eight probes a second, and each requests a reply.
-
-    A neighbour with version 0.1.0 does not announce its pace and expects a fixed rate. We send it four probes a second,
-    or one a second on an unused (standby) transport.
     """
 
     def __init__(self, now_ms: int, heard_again: int = HEARD_AGAIN) -> None:
@@ -132,11 +128,6 @@ class Liveness:
     def is_late(self) -> bool:
         """Whether the neighbour's probes were overdue at the last `tick`."""
         return self._interval_ms == LATE_INTERVAL_MS
-
-    @property
-    def announces_pace(self) -> bool:
-        """Whether the neighbour announces its pace; then it understands ours as well."""
-        return self._their_pause_ms > 0
 
     @property
     def asks(self) -> bool:
@@ -239,7 +230,7 @@ class Liveness:
         """
         if self._pace is WATCHED:
             return 0
-        return max(0, (self._their_pause_ms or self._pace.old_interval_ms) - INTERVAL_MS)
+        return max(0, (self._their_pause_ms or self._pace.down_interval_ms) - INTERVAL_MS)
 
     @property
     def _is_recovering(self) -> bool:
@@ -260,7 +251,7 @@ class Liveness:
         if self.hears and late_ms > LATE_AFTER_MS:
             return LATE_INTERVAL_MS
         if self.is_up:
-            return self._pace.interval_ms if self.announces_pace else self._pace.old_interval_ms
+            return self._pace.interval_ms
         if self._is_recovering and now_ms - self._heard_ms <= GAP_MAX_MS:
             return INTERVAL_MS
-        return IDLE_INTERVAL_MS if now_ms - self._up_ms > IDLE_AFTER_MS else self._pace.old_interval_ms
+        return IDLE_INTERVAL_MS if now_ms - self._up_ms > IDLE_AFTER_MS else self._pace.down_interval_ms

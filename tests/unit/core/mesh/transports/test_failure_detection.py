@@ -22,7 +22,6 @@ class ProbedPath:
         self.changes: list[tuple[int, int, bool]] = []
         self.sent = [0, 0]
         self._in_flight: list[tuple[int, bool, bool, bool, int]] = []
-        self.is_old = [False, False]
 
     def run(self, duration_ms: int, is_lost: LossModel) -> None:
         for _ in range(duration_ms // STEP_MS):
@@ -35,8 +34,7 @@ class ProbedPath:
                 end.tick(self.now_ms)
                 if end.is_due(self.now_ms):
                     if not is_lost(number, self.now_ms):
-                        pause_ms = 0 if self.is_old[number] else end.pause_ms
-                        self._in_flight.append((1 - number, end.hears, end.asks, end.answers, pause_ms))
+                        self._in_flight.append((1 - number, end.hears, end.asks, end.answers, end.pause_ms))
                     end.sent(self.now_ms)
                     self.sent[number] += 1
                 if end.is_up != before[number]:
@@ -103,11 +101,9 @@ def test_path_that_works_only_for_a_second_at_a_time_stays_down() -> None:
     assert path.changes == []
 
 
-def idle_path(pace: Pace, *old: int) -> ProbedPath:
-    """Return both ends of an idle path. The ends listed in `old` behave like version 0.1.0."""
+def idle_path(pace: Pace) -> ProbedPath:
+    """Return both ends of an idle path."""
     path = ProbedPath()
-    for number in old:
-        path.is_old[number] = True
     path.run(10_000, no_loss)
     for end in path.ends:
         end.set_pace(pace, path.now_ms)
@@ -164,22 +160,6 @@ def test_idle_path_does_not_flap_at_thirty_percent_loss(seed: int, watching: tup
         path.ends[number].set_pace(WATCHED, path.now_ms)
     path.run(100_000 * STEP_MS, lambda _, __: rng.random() < 0.3)
     assert path.changes == []
-
-
-def test_a_neighbour_of_version_0_1_0_gets_four_probes_a_second() -> None:
-    path = idle_path(RESTING, 1)
-    path.run(60_000, no_loss)
-    assert path.sent[0] >= 238
-
-
-def test_a_neighbour_of_version_0_1_0_gets_one_probe_a_second_on_a_standby_transport() -> None:
-    path = idle_path(STANDBY, 0, 1)
-    path.run(20_000, no_loss)
-    assert 19 <= max(path.sent) <= 25
-    path.run(8_000, total_loss)
-    assert [end.is_up for end in path.ends] == [True, True]
-    path.run(3_000, total_loss)
-    assert [end.is_up for end in path.ends] == [False, False]
 
 
 def test_probe_replies_are_rate_limited_to_ten_per_second() -> None:
