@@ -7,8 +7,7 @@ Heads with other values than the winner's are a conflict, which lasts until a wr
 An ID follows the wall clock, but always exceeds the IDs that its write has seen. A wrong clock can therefore change
 which of two concurrent changes wins, and nothing else. IDs name no host, so they stay valid in copies and backups.
 
-`crdt.register_storage` decides which writes a host must keep, and `crdt.register_compatibility` makes versions without
-histories agree.
+`crdt.register_storage` decides which writes a host must keep, and `crdt.register_history` stores their histories.
 
 Source: the multi-value register (Shapiro et al., 2011); hybrid logical clocks (Kulkarni et al., 2014).
 """

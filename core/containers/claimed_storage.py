@@ -52,7 +52,7 @@ def with_storage(claim: Claim, storage: tuple[str, ...]) -> Claim:
 
 
 def first_seen(claim: Claim, sightings: Sightings, *, is_restored: bool) -> Claim:
-    """Return the state of a claim whose storage no agent has watched so far, because 0.16.0 has placed it."""
+    """Return the state of a claim whose storage no agent has watched so far, because only a placement implies it."""
     if any(sighting.is_present and not sighting.is_new for sighting in sighted(claim, sightings).values()):
         return claim
     named = tuple(identity for identity in claim.storage if not identity.startswith(ANONYMOUS))

@@ -53,9 +53,9 @@ class Claim(DataClaimRecord):
 
     def ends(self, other: Claim) -> bool:
         """Return whether this claim replaces another of the same project."""
-        if _was_handed_to_an_older_version(self, other):
+        if _was_handed_to_an_implied_claim(self, other):
             return False
-        if _was_handed_to_an_older_version(other, self):
+        if _was_handed_to_an_implied_claim(other, self):
             return True
         return any(
             (service, peer) == (other.service, other.peer) and generation >= other.generation
@@ -116,8 +116,8 @@ def _replaced_by(claim: Claim) -> Iterator[tuple[str, str, int]]:
             yield service, peer, generation
 
 
-def _was_handed_to_an_older_version(giver: Claim, taker: Claim) -> bool:
-    """Version 0.16.0 names no claims when it takes a service, so the two placements must show the move."""
+def _was_handed_to_an_implied_claim(giver: Claim, taker: Claim) -> bool:
+    """A claim that a placement implies names no others, so the two placements must show the move."""
     if taker.generation or giver.service != taker.service:
         return False
     return giver.is_given_away and taker.host in giver.placed_on and taker.host in taker.placed_on

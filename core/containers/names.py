@@ -19,7 +19,7 @@ from core.defaults import SHORT_ID_SIZE
 GENERATED = re.compile("[0-9a-f]{12}")
 """A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""
 TEMPORARY = re.compile("[0-9a-f]{12}_.+")
-"""The name that Compose gives a container while it recreates it. Proxies up to 0.7.0 made that its hostname."""
+"""The name that Compose gives a container while it recreates it. An existing container may have it as its hostname."""
 LABEL = re.compile("[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 
 

@@ -38,8 +38,8 @@ from core.facts.keys import (
     read_container_key,
     read_local_container_key,
 )
+from core.facts.old_records import containers_with_jobs
 from core.facts.types import AttachmentRecord, ContainerRecord, InventoryRecord, LocalContainerRecord
-from core.formats.versions import version_numbers
 from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
@@ -52,8 +52,6 @@ STOP_TIMER, RESTART_TIMER, LIST_TIMER = f"{TIMER}stopping/", f"{TIMER}restarted/
 DOCKER_TIMER = f"{TIMER}docker"
 DOCKER_DOWN_MS = 30_000
 """How long Docker may be unreachable, as during its upgrade, before that is an outage."""
-FIRST_WITH_JOBS = (0, 10, 0)
-"""Earlier versions have published a job that has succeeded as stopped."""
 SURVIVED_MS = 60_000
 """How long after its stop timeout a container that still runs is ready again. `docker stop` would have killed it."""
 DESCRIBED_MS = 15_000
@@ -104,16 +102,14 @@ class Tracker(Component):
         self._context = context
         kinds = (AttachmentRecord, ContainerRecord)
         self._own: Index[str, OwnFact] = Index(context.facts, kinds, self._own_key, keeps_changes=True)
-        published = {read_container_key(key): record for key, record in context.facts.of(context.me, ContainerRecord)}
+        published = {read_container_key(key): record for key, record in containers_with_jobs(context.facts, context.me)}
         inventory = context.facts.get(context.me, inventory_key(), InventoryRecord)
-        writer = context.config.version if inventory is None else inventory.version
-        knew_jobs = writer == context.config.version or version_numbers(writer) >= FIRST_WITH_JOBS
         local = context.facts.of(context.me, LocalContainerRecord)
         self._containers = {
             read_local_container_key(key): Container(runs=_runs_of(record)) for key, record in local if record.state
         }
         for ident, record in published.items():
-            self._containers[ident] = Container(holders=record.holders, runs=_runs_of(record, knew_jobs=knew_jobs))
+            self._containers[ident] = Container(holders=record.holders, runs=_runs_of(record))
         self._is_docker_lost = self._is_docker_down = inventory is not None and inventory.is_docker_down
         self._by_holder: dict[str, str] = {}
         self._sidecars = _sidecars_of(published)
@@ -341,11 +337,10 @@ class Tracker(Component):
             self._pending.add(ident)
 
 
-def _runs_of(record: ContainerRecord | LocalContainerRecord, *, knew_jobs: bool = True) -> Runs:
+def _runs_of(record: ContainerRecord | LocalContainerRecord) -> Runs:
     """Return what an earlier agent has published about the last run. Its description then confirms a success."""
-    is_stopped = record.state == STOPPED
-    has_succeeded = record.has_succeeded or (is_stopped and not knew_jobs)
-    return Runs(has_succeeded, record.has_crashed, was_stopped=is_stopped and not record.has_crashed)
+    was_stopped = record.state == STOPPED and not record.has_crashed
+    return Runs(record.has_succeeded, record.has_crashed, was_stopped=was_stopped)
 
 
 def _rank(container: Container) -> int:

@@ -17,8 +17,7 @@ EXTERN = "weave:extern"
 EXPORT_HOLDER = "weave:export"
 """The holder of the DNS records of exported services."""
 EXPORT_KEEPING_CLIENT_ADDRESS = "export-keep-client-address"
-"""The HTTP API's kind of service for `--keep-client-address`. An agent up to 0.13.0 refuses it, whereas it would ignore
-a new form field, and masquerade."""
+"""The HTTP API's kind of service for `--keep-client-address`."""
 COPIED_RECORDS = "weave:migration"
 """The holder of DNS records that were copied across the migration gateway, on both sides."""
 SLOT_SIZE = 16

@@ -71,7 +71,7 @@ class RecordOwners:
         container = self._container(peer, record.container)
         if container is not None:
             return Owner(state_of(container), container.project, container.group)
-        # Hosts of version 0.7.0 publish only the labels for network policy.
+        # A container that its host does not track has only the labels for network policy.
         workload = self._context.facts.get(peer, workload_key(record.container), WorkloadRecord)
         labels = (label for label in (() if workload is None else workload.labels) if label.startswith(PROJECT_LABEL))
         return Owner(project=next(labels, "").removeprefix(PROJECT_LABEL))

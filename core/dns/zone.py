@@ -7,7 +7,7 @@ count, so deleted records never reappear. A container's name or a manually added
 
 Records carry the readiness, Compose project and DNS group of their containers (`core.dns.record_owners`). From them,
 `core.dns.resolution` selects for each client. A container's aliases outside the weave domain are only for its project.
-Names on named networks are only for their members. They are stored without the domain, so earlier versions ignore them.
+Names on named networks are only for their members. They are stored without the domain.
 
 `core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.

@@ -1,9 +1,8 @@
 """Packs a network policy's JSON document into a replicated record of limited size, and unpacks it.
 
 A document that exceeds the limit is compressed, and stored together with a placeholder: a short policy that selects the
-same containers and denies their traffic. Version 0.2.0 cannot decompress documents, and enforces the placeholder
-instead. If a document is too large even when compressed, only the placeholder is stored, so that every host fails
-closed instead of ignoring the policy.
+same containers and denies their traffic. If a document is too large even when compressed, only the placeholder is
+stored, so that every host fails closed instead of ignoring the policy.
 """
 
 from __future__ import annotations

@@ -104,7 +104,7 @@ def archive_of(parts: Sequence[tuple[str, PurgedRecord]]) -> Delta:
     changes = [put(key, part) for key, part in parts]
     content = b"".join(change.key.encode() + (change.body or b"") for change in changes)
     origin = Origin(ARCHIVE_PREFIX + blake2b(content, digest_size=12).hexdigest(), 1)
-    # Version 0.7.0 takes every stream for a host, and would wait for its vote unless it was removed.
+    # This fact is part of the format: hosts of all releases must create the same stream under this origin.
     changes.append(put(retired_key(origin.peer), RetiredRecord(1, len(changes) + 1, 0, ())))
     return Store().write(origin, changes)
 

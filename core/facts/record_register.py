@@ -13,7 +13,7 @@ from core.facts.policy_copies import unpacked
 from core.facts.types import PolicyRecord, ServiceRecord
 from core.types import PeerName
 from crdt.register import REMOVAL, Register, Write
-from crdt.register_compatibility import history_of, write_of
+from crdt.register_history import history_of, write_of
 
 KUBERNETES = "kubernetes"
 """The author of copies from the API server."""
@@ -69,7 +69,6 @@ def value_of(record: Definition) -> str:
         return REMOVAL
     targets = sorted(record.targets)
     value = ascii((record.kind, record.protocol, record.port, record.hosts, targets, record.check, record.network))
-    # Without the option, the value must equal that of earlier versions.
     return f"{value} keeps the client's address" if record.keeps_client_address else value
 
 

@@ -9,7 +9,7 @@ from core.context import Context
 from core.facts.keys import home_key, retired_key
 from core.facts.purge_list import Position as Position
 from core.facts.stream_positions import last_position
-from core.facts.types import HomeRecord, RetiredRecord, SeedAccepted, put
+from core.facts.types import HomeRecord, RetiredRecord, put
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change
@@ -39,13 +39,8 @@ def departed_peers(context: Context, reached: frozenset[PeerName]) -> OrderedSet
 
 
 def is_obsolete(context: Context, peer: PeerName, record: RetiredRecord) -> bool:
-    """Return whether the purge list has replaced the record of a removal.
-
-    The records about hosts of the initial division stay, because version 0.7.0 would wait for their votes.
-    """
-    if not context.purged.covers(peer, (record.incarnation, record.seq)):
-        return False
-    return not any(peer in vote.value for _, _, vote in context.facts.all(SeedAccepted))
+    """Return whether the purge list has replaced the record of a removal."""
+    return context.purged.covers(peer, (record.incarnation, record.seq))
 
 
 def removals(context: Context, peer: PeerName) -> list[tuple[PeerName, RetiredRecord]]:

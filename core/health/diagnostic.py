@@ -32,7 +32,7 @@ class Finding:
     advice: str = ""
     """What to do; empty if nothing is."""
     code: str = field(default="", kw_only=True)
-    """A value of `Problem`, or empty. It is coarser than `kind`, and keeps the values of version 0.8.0."""
+    """A value of `Problem`, or empty. It is coarser than `kind`, and part of the stable JSON."""
     kind: str = field(default="", kw_only=True)
     """A value of `Problem` if the agent has reported the finding; by default the code."""
     subject: str = field(default="", kw_only=True)

@@ -8,8 +8,7 @@ The bridge is an interface of the host, so by default the host's programs would 
     an exposed address, or one added by hand    none
 
 An address from `weave expose --network` counts as one for services, because containers must not reach that host either.
-The multicast flag of a bridge without addresses stays set: no program uses such an interface, and an older version that
-exposes the host would not set the flag again.
+The multicast flag of a bridge without addresses stays set: no program uses such an interface.
 
 `datapath.devices.bridge_restrictions` applies the result.
 """

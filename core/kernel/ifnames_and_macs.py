@@ -50,6 +50,6 @@ def mac_of_endpoint(endpoint: str) -> str:
 
 
 def mac_of_address(address: Address) -> str:
-    """Return the MAC address that the plugin of version 0.9.0 expects for an IPv4 address on a named network."""
+    """Return the MAC address for an IPv4 address on a named network, if its request names none."""
     # 0x02 means locally administered. The second octet distinguishes it from Docker's own, which begin with 02:42.
     return ":".join(f"{octet:02x}" for octet in (0x02, 0x57, *address.to_bytes(16)[-4:]))

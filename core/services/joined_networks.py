@@ -1,9 +1,9 @@
 """Keeps an address of this host in each named network on which it is exposed, or which its services need.
 
 - The address comes from the host's slots, and belongs to the attachment `EXPOSED`. A `JoinedRecord` names its network.
-- It does not claim its subnet, because versions up to 0.10.0 would not see that claim. It follows the subnet that the
-  network's next container would get, so it can precede the first container and outlast the last one. It is replaced if
-  another network takes the subnet, or if the host loses the slot.
+- It does not claim its subnet. It follows the subnet that the network's next container would get, so it can precede the
+  first container and outlast the last one. It is replaced if another network takes the subnet, or if the host loses the
+  slot.
 - It gives the host a route to the subnet, so the host has no address in a subnet that overlaps one of its other routes.
 - The network's containers reach only services through it (`core.attach.exposure.guarded_addresses`).
 

@@ -58,7 +58,7 @@ def differing_copies(facts: FactIndex, copies: Sequence[HostContainer]) -> Itera
     """Yield a problem if the image or the shared labels of running containers that count as one differ by host."""
     hosts: dict[PeerName, OrderedSet[Trait]] = {}
     for peer, ident, record in copies:
-        # Only running containers of hosts that run 0.8.1 or later have an image.
+        # Only running containers have an image.
         if record.image:
             traits = _traits(record, facts.get(peer, labels_key(ident), LabelsRecord))
             hosts.setdefault(peer, OrderedSet()).add_all(traits)

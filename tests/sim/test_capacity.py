@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import random
-import subprocess
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,14 +11,14 @@ import pytest
 from adapters.agent.storage.journal_file import JournalFile
 from core.config import Config, Recovered
 from core.effects import Persist, Send
-from core.events import Event, LinkUp, Persisted, Received, Started
+from core.events import LinkUp, Received, Started
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.health.problems import Problem
 from core.protocol.messages import Buckets, Deltas, Have, Hello, Need
 from core.protocol.wire import decode, encode
 from core.replica import Replica
-from core.types import HostPort, Instant, LinkId, PeerName
+from core.types import HostPort, Instant, LinkId, PeerName, Ticket
 from core.views.problem_list import list_problems
 from core.views.status import Status
 from crdt.fact import STORE_ORIGINS_MAX, Delta, Origin
@@ -31,8 +29,6 @@ from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import ReplicaLike
 from sim.world.names import peer_name
-from tests.support.released_agent import Release
-from tests.support.releases import VERSION_0_7_0
 
 pytestmark = pytest.mark.system
 LIMIT = 5
@@ -102,28 +98,14 @@ def streams(count: int) -> tuple[Delta, ...]:
 
 def connect(replica: ReplicaLike) -> None:
     replica.apply(LinkUp(LINK, False, HostPort("10.0.0.1", 40_000), None), AT)
-    replica.apply(Received(LINK, Hello(1, 1, peer_name(0), "other", 1, 1, 6783, 1)), AT)
+    replica.apply(Received(LINK, Hello(1, 2, peer_name(0), "other", 1, 1, 6783, 1)), AT)
 
 
 @pytest.mark.parametrize("others", [LIMIT_OF_0_7_0 - 1, LIMIT_OF_0_7_0])
 def test_journal_that_0_7_0_wrote_at_or_beyond_its_limit_opens_whole(others: int, tmp_path: Path) -> None:
-    try:
-        release = Release(VERSION_0_7_0)
-    except subprocess.CalledProcessError:
-        pytest.skip(f"this copy of the repository lacks the commit {VERSION_0_7_0}")
     opened = JournalFile.open(tmp_path / "journal.db", ME, wall_ms=0)
-    old = release.start(replace(CONFIG, targets=("10.0.0.1",)), opened.recovered, random.Random(0))
-    old.apply(Started(), AT)
-    connect(old)
-    deltas = streams(others)
-    heads = tuple((delta.origin, 1) for delta in deltas)
-    events: list[Event] = [Received(LINK, message) for message in (Buckets(EMPTY, False), Have(heads), Deltas(deltas))]
-    # Beyond its limit, that version fails an assertion once its own facts are on disk.
-    with suppress(AssertionError):
-        while events:
-            commits = [effect for effect in old.apply(events.pop(0), AT) if isinstance(effect, Persist)]
-            assert opened.file.commit(commits) == [None] * len(commits)
-            events += [Persisted(commit.ticket) for commit in commits]
+    own = Store().write(opened.recovered.origin, [put(peer_key(), PeerRecord("me", "0.7.0", 6783, 0))])
+    assert opened.file.commit([Persist(Ticket(1), (own, *streams(others)), (), True)]) == [None]
     opened.file.close()
 
     reopened = JournalFile.open(tmp_path / "journal.db", ME, wall_ms=0)

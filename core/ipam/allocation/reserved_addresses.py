@@ -8,23 +8,21 @@ simultaneous requests, all but one are refused, and succeed when the driver repe
 from __future__ import annotations
 
 from core.context import Context
-from core.defaults import DOCKER_IDENT_PREFIX, RESERVED_IDENT_PREFIX
+from core.defaults import RESERVED_IDENT_PREFIX
 from core.facts.keys import read_address_key
+from core.facts.old_records import may_be_reserved
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.types import Address, PeerName, address_text
 
 
 def is_reserved_elsewhere(context: Context, ident: str, address: Address) -> bool:
-    """Return whether a claim is for a reserved address that another host has leased. O(leases of all hosts).
-
-    Earlier versions lease it under the same kind of name as a container's, so any unused lease of Docker counts.
-    """
+    """Return whether a claim is for a reserved address that another host has leased. O(leases of all hosts)."""
     if not ident.startswith(RESERVED_IDENT_PREFIX):
         return False
     holders = (
         peer
         for peer, key, lease in context.facts.all(AddressRecord)
-        if lease.address == address and read_address_key(key)[0].startswith(DOCKER_IDENT_PREFIX)
+        if lease.address == address and may_be_reserved(read_address_key(key)[0])
     )
     ignored = {context.me, *context.removed_peers()}
     return any(peer not in ignored and not _is_on_interface(context, peer, address) for peer in holders)

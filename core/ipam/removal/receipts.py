@@ -5,8 +5,7 @@ unreachable for ever. A host that hands over addresses needs no receipt, because
 (`decommission`). This module serves the hosts that own no address.
 
 The leaving host requests its own last fact from its neighbours (`Need`), and a response (`Deltas`) is the receipt. A
-neighbour sends it only after an fsync. Versions up to 0.16.0 respond as to any other request, so their receipt proves
-that they have the facts, but these may not survive a power failure.
+neighbour sends it only after an fsync.
 """
 
 from __future__ import annotations

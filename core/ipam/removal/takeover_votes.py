@@ -62,7 +62,7 @@ class TakeoverVotes(Component):
 
         A takeover without a timeout has an attempt number for each target. A fence with that number is written once and
         stays valid for all later ballots, so the voter may be down when the takeover completes. A fence without an
-        attempt number is valid for one ballot only; versions up to 0.4.0 write only this kind. The voter rewrites such
+        attempt number is valid for one ballot only. The voter rewrites such
         a fence for each new ballot, and thereby accepts the grants that have arrived in between.
         """
         context, record = self._context, active[taker]

@@ -2,7 +2,7 @@
 
 These addresses, called targets, are saved as records that all hosts replicate. Operators often launch each host with
 the list of all hosts, which for 1,000 hosts would be a million records. So only the first `SINGLE_MAX` targets get one
-record each, a format that older versions can read. The rest are packed into compressed lists.
+record each. The rest are packed into compressed lists.
 """
 
 from __future__ import annotations

@@ -17,7 +17,6 @@ from core.context import Context
 from core.facts.derived import Memo
 from core.facts.keys import forgotten_key, home_key
 from core.facts.types import ForgottenRecord, HomeRecord, put
-from core.mesh.connections.earlier_splits import EarlierSplits
 from core.mesh.connections.forget_request import NO_ROOM, ForgetResult, separation_notes
 from core.mesh.connections.sides import (
     Pair,
@@ -31,9 +30,9 @@ from core.mesh.connections.sides import (
     union,
 )
 from core.mesh.connections.stored_sides import StoredSides
-from core.mesh.connections.target_groups import forgotten_pairs, retired_peers, target_groups, target_pairs
+from core.mesh.connections.target_groups import forgotten_pairs, retired_peers, target_groups
 from core.mesh.routing.topology import reached_through, read_graphs
-from core.types import NOBODY, PeerName, RequestId
+from core.types import PeerName, RequestId
 
 DECIDE = "mesh/forget"
 DECIDE_MS = 2_000
@@ -73,7 +72,6 @@ class OperatorSplits:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._stored = StoredSides(context)
-        self._earlier = EarlierSplits(context, self._stored)
         self._waiting: deque[_Command] = deque()
         self._commands = Memo(context.facts, lambda: forgotten_pairs(context.facts))
         self._undecided_until_ms: dict[Pair, int] | None = None
@@ -102,11 +100,6 @@ class OperatorSplits:
             self._decide(self._waiting.popleft())
         self._set_timer()
 
-    def convert_earlier_commands(self) -> None:
-        """Act on the `weave forget` of versions that store no sides. Call this before the journal's links change."""
-        if pairs := self._earlier.update():
-            self._decide_later(NOBODY, pairs)
-
     def update(self, named_peers: Callable[[], list[PeerName]]) -> None:
         """Join the sides that belong together, given the peers at this host's targets. This host must be in sync."""
         context = self._context
@@ -120,8 +113,7 @@ class OperatorSplits:
         for (_, peer), record in ended.items():
             context.write(put(forgotten_key(peer), replace(record, separates=False)))
         if sides := self._stored.get():
-            reached, is_writer = context.network.reached, self._stored.is_ours
-            after = self._joined(sides, reached, tuple(ended), named_peers(), is_writer=is_writer)
+            after = self._joined(sides, context.network.reached, tuple(ended), named_peers())
             if after != sides:
                 self._stored.replace(after)
 
@@ -203,18 +195,12 @@ class OperatorSplits:
         retired = retired_peers(context) if own else frozenset()
         return {pair: record for pair, record in own.items() if pair[1] in retired}
 
-    def _joined_sides(
-        self, sides: Sides, reached: Peers, ended: tuple[Pair, ...], targets: list[PeerName], *, is_writer: bool
-    ) -> Sides:
+    def _joined_sides(self, sides: Sides, reached: Peers, ended: tuple[Pair, ...], targets: list[PeerName]) -> Sides:
         """Return the sides after joining those that belong together. `ended` are the commands for retired peers."""
         context, me, retired = self._context, self._context.me, retired_peers(self._context)
         reached_sides = [side for side in sides if not side.isdisjoint(reached)]
         pairs = list(filter(union(reached_sides).issuperset, ended))
         pairs += ((me, peer) for peer in targets if peer not in retired and not context.is_purged(peer))
-        if is_writer:
-            # Hosts up to 0.12.0 cannot join sides. Only the writer acts for them, because another host may receive
-            # the sides before it learns that a target was removed.
-            pairs += filter((reached - retired).issuperset, target_pairs(context.facts))
         if me not in union(sides) and len(reached_sides) == 1:
             pairs += ((min(reached_sides[0]), peer) for peer in sorted(reached | {me}))
         return joined(sides, pairs)

@@ -41,10 +41,7 @@ def attempts(keys: Keys, *, peer_has_two: bool) -> tuple[Attempt, ...]:
 
 
 def acceptor_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | None:
-    """Return the key that an acceptor uses in response to a dialler's hint.
-
-    Versions up to 0.4.0 send no hint, so the acceptor uses its old password with them.
-    """
+    """Return the key that an acceptor uses in response to a dialler's hint."""
     fitting = [key for key in keys if (key is not None) == has_password] or keys
     return fitting[0 if wants_new else -1]
 

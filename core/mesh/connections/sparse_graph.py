@@ -61,7 +61,7 @@ class SparseGraph(Component):
        containers send frames to the peer.
     3. `NOTHING`: the connection is private, and is closed after `UNNEEDED_MS`.
 
-    A neighbour that sends no announcement is assumed to need `LINK`, so older versions interoperate. Hosts without
+    A neighbour that sends no announcement is assumed to need `LINK`. Hosts without
     discovery, and all hosts of a small network, also need `LINK` for every connection.
 
     An unreachable peer is dialled by its neighbours on the hash rings of `neighbour_choice`, by the hosts that had

@@ -33,11 +33,6 @@ class StoredSides:
         """Whether any host has ever stored sides."""
         return self._read() != NO_RECORD
 
-    @property
-    def is_ours(self) -> bool:
-        """Whether this host publishes the record in force."""
-        return self._read() == self._context.facts.get(self._context.me, separation_key(), SeparationRecord)
-
     def get(self) -> Sides:
         """Return the sides in force."""
         return self._sides(self._read())

@@ -117,7 +117,7 @@ class Gossip(Component):
         return tuple(alarm(Problem.INVALID_FACTS, text) for text in self._alarms)
 
     def started(self) -> None:
-        """Start to compare digests regularly, and drop the purged streams that an older version has saved."""
+        """Start to compare digests regularly, and drop the purged streams that the journal still has."""
         self._context.drop_purged(origin.peer for origin in self._context.store.origins())
         self._compare_with_own_entry()
         self._arm_round()

@@ -38,7 +38,7 @@ class ServiceReplica(NamedTuple):
     project: str
     service: str
     state: str
-    """As `weave ls` shows it; `UNKNOWN` for a container on Docker's own networks of a host with 0.10.0."""
+    """As `weave ls` shows it; `UNKNOWN` for a container on Docker's own networks whose fact has no state."""
     is_running: bool
     """When its host last reported, it ran or was about to restart."""
     has_volume: bool

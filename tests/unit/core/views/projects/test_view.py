@@ -10,7 +10,7 @@ from core.containers.description import Declaration
 from core.events import ContainersListed, DockerLost, ProjectsDeclared
 from core.types import Instant
 from core.views.hosts import projects
-from tests.unit.core.containers.compose_hosts import ComposeContainer, ConnectedHost
+from tests.unit.core.containers.compose_hosts import ComposeContainer
 from tests.unit.core.views.projects.placed_shop import PlacedShop, declaration
 
 HEALTHY = ([], [])
@@ -231,18 +231,6 @@ def test_the_services_of_a_host_that_is_not_in_the_network_are_missing(shop: Pla
     shop.start(shop.vps, "web")
     assert shop.verdict() == (["db"], ["service-missing"])
     assert "a placement that does not name gone" in shop.problems()["service-missing"]
-
-
-def test_a_host_that_cannot_declare_is_not_judged_except_by_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
-    init = ConnectedHost.__init__
-    monkeypatch.setattr(ConnectedHost, "__init__", lambda self, **it: init(self, version="0.10.0", **it))
-    shop = PlacedShop()
-    shop.declare(shop.vps, words="home=db,migrate,worker vps=web", jobs=("migrate",))
-    shop.start(shop.vps, "web", depends_on=("db", "migrate"))
-    db = shop.start(shop.home, "db")
-    assert shop.verdict() == HEALTHY
-    shop.remove(db)
-    assert shop.project().failures == {"db": "it is missing, and web depends on it"}
 
 
 @pytest.mark.parametrize(
