@@ -316,7 +316,7 @@ class ThreeHosts(RuleBasedStateMachine):
         paths = {*self.sources.values(), *(container.storage for container in host.by_service.values())}
         situation = Situation(
             me=host.nickname,
-            hosts=[Host(it.nickname, it.is_on, "0.11.0", it.peer) for it in (host, *self._others(host))],
+            hosts=[Host(it.nickname, it.is_on, it.peer) for it in (host, *self._others(host))],
             replicas=self._replicas(host),
             stored=host.stored,
             stored_networks={},

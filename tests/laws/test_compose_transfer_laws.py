@@ -198,7 +198,7 @@ class World:
 
     def _side(self, host: TransferHost, db_on: TransferHost) -> Side:
         other, project, path = self.other(host), host.project, self.storage
-        members = [Host(it.nickname, is_connected=True, version="0.11.0", peer=it.peer) for it in (host, other)]
+        members = [Host(it.nickname, is_connected=True, peer=it.peer) for it in (host, other)]
         replica = Replica(other.nickname, "shop-db-1", "ready" if other.runs_db else "stopped", peer=other.peer)
         kind = PathKind.FILE if "sqlite" in path and path in host.files else PathKind.DIRECTORY
         surveyed = situation(

@@ -35,7 +35,7 @@ def _earlier_uses(project: Project, service: str, situation: Situation) -> Itera
     """Yield each directory from which a service was started, with the volumes and paths of its data."""
     applied = situation.applied
     # Only this record outlasts `docker compose down`.
-    if applied and applied.directory and service in applied.here and (record := (applied.data or {}).get(service)):
+    if applied and applied.directory and service in applied.here and (record := applied.data.get(service)):
         yield applied.directory, record.storage
     for container in project.containers_of(service, situation.containers):
         invocation = invocation_of(container)

@@ -77,7 +77,7 @@ class Taking:
         return not (is_conversion and self._is_unrelated(claim))
 
     def _disputes(self, claim: Claim) -> bool:
-        """Both claims stand after runs that did not see each other, or after a move that 0.16.0 has missed."""
+        """Both claims stand after runs that did not see each other, or after a move that only the placements show."""
         evidence = self._evidence
         if claim.host in self._hosts or self._is_dropped(claim) or not self._shares_a_host(claim):
             return False

@@ -26,7 +26,7 @@ def declaration_of(project: Project, words: Sequence[str], applied: Applied, con
         placement=tuple(sorted(f"{name} {host}" for name, hosts in applied.placement.items() for host in hosts)),
         optional=tuple(sorted(name for name in services if name not in project.active or not services[name].scale)),
         jobs=tuple(sorted(filter(project.is_job, services))),
-        with_data=tuple(sorted(name for name in applied.data or () if name in services)),
+        with_data=tuple(sorted(name for name in applied.data if name in services)),
         networks=tuple(sorted(project.networks[key].name for key in converted if key in project.networks)),
     )
 

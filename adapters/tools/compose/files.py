@@ -25,6 +25,7 @@ from adapters.tools.compose.config import ComposeError, Fields, read_config, to_
 from adapters.tools.compose.declaration import digest_of
 from adapters.tools.compose.engine import GUARD_VARIABLE, Compose, run
 from adapters.tools.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
+from adapters.tools.compose.old_files import has_manual_list, is_manual_placement
 from adapters.tools.compose.stored import (
     APPLIED_KEY,
     STORED_KEY,
@@ -70,8 +71,7 @@ class ProjectFiles:
         self._superseded = [name for name in later if not _is_ours(name) and _only_scales_to_zero(Path(name))]
         own = [name for name in entries if not self._is_dropped(name)]
         self._are_default = not own or (self.stored.default_files and set(own) <= {*MAIN_NAMES, *OVERRIDE_NAMES})
-        if later and not self.stored.placement and own[:1] and own[0] in MAIN_NAMES:
-            # The manual of 0.9.0 had the user list the default files, only in order to add `weave.yaml`.
+        if has_manual_list(later, self.stored) and own[:1] and own[0] in MAIN_NAMES:
             self._are_default = own == _default_files()
         self.own = _default_files() if self._are_default else own
         """The user's Compose files."""
@@ -191,7 +191,7 @@ def read_applied(project: str) -> Applied | None:
 
 
 def read_claimed(project: str) -> tuple[ClaimedService, ...]:
-    """Return what the last run has claimed for this host. An older version claims nothing."""
+    """Return what the last run has claimed for this host."""
     return _declaration_in(_text(host_file(project)), project).claims
 
 
@@ -277,12 +277,9 @@ def _is_guard(path: Path) -> bool:
 
 
 def _only_scales_to_zero(path: Path) -> bool:
-    """Return whether a file is a placement in the form that the manual of 0.9.0 advised."""
-    forms = ({"scale": "0"}, {"scale": "0", "network_mode": "none"})
     try:
-        document = _document(path)
-        return list(document) == ["services"] and all(it in forms for it in document["services"].values())
-    except (ComposeError, OSError, AttributeError):
+        return is_manual_placement(_document(path))
+    except (ComposeError, OSError):
         # Compose reports it.
         return False
 

@@ -5,7 +5,7 @@
 - The same peer under a new nickname gets that nickname, so nothing moves.
 - A peer whose nickname another has taken becomes `NICKNAME (PEER)`. No placement has that name, so its services move.
 - A host that has rejoined under a new peer name with its containers is still the same host.
-- A nickname without a recorded peer name, as in the files of 0.11.0, means the host that has it now.
+- A nickname without a recorded peer name means the host that has it now.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ def _has_kept_docker_state(project: Project, situation: Situation) -> bool:
 def _successor_with_data(nickname: str, applied: Applied, situation: Situation) -> str:
     """Return the connected peer of a nickname if it has a service with data that was placed under that nickname."""
     namesakes = [host.peer for host in situation.hosts if host.is_connected and host.name == nickname]
-    services = (name for name, record in (applied.data or {}).items() if nickname in record.hosts)
+    services = (name for name, record in applied.data.items() if nickname in record.hosts)
     replicas = (replica for name in services for replica in situation.replicas.get(name, ()))
     return next((replica.peer for replica in replicas if replica.peer in namesakes), "")
 
@@ -137,7 +137,7 @@ def _former_selves(applied: Applied, own_peers: Peers, replicas: Replicas, situa
     recorded = applied.peers.get(applied.host)
     every = [replica for of_service in replicas.values() for replica in of_service]
     if recorded is None:
-        # 0.11.0 took every container under this host's nickname for its own.
+        # Without a recorded peer name, every container under this host's nickname counts as its own.
         return [replica.host for replica in every if nickname_of(replica.host) == situation.me == applied.host]
     has_rejoined = own_peers[applied.host] != recorded
     return [replica.host for replica in every if has_rejoined and replica.peer == recorded]
@@ -177,7 +177,7 @@ def _translated_applied(applied: Applied, peers: Peers, names: _Names, former_se
     return replace(
         applied,
         placement={service: _translated_hosts(hosts, today) for service, hosts in applied.placement.items()},
-        data=applied.data and {service: translate(record) for service, record in applied.data.items()},
+        data={service: translate(record) for service, record in applied.data.items()},
         peers={today[name]: peer for name, peer in peers.items()},
     )
 

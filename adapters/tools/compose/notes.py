@@ -89,7 +89,9 @@ def _moved(placement: Placement, situation: Situation) -> list[str]:
 
 def _is_unchanged(applied: Applied, before: Applied | None) -> bool:
     """Return whether an earlier run has applied the same placement, and has known of the same data if of any."""
-    return before is not None and before.placement == applied.placement and before.data in (None, applied.data)
+    if before is None or before.placement != applied.placement:
+        return False
+    return before.is_data_unknown or before.data == applied.data
 
 
 def _starts_empty(evidence: Whereabouts, me: str) -> bool:

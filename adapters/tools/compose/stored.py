@@ -5,7 +5,7 @@
 | The host's file | `x-weave-host` | `Applied`: what the last run has applied here    |
 
 Hosts with different versions share `weave.yaml`, and a host may be downgraded. A version may therefore only add keys
-below these two, and keeps those that it does not know. 0.10.0 refuses any other top-level key in `weave.yaml`.
+below these two, and keeps those that it does not know. Any other top-level key in `weave.yaml` is refused.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, 
 Placement = Mapping[str, list[str]]
 """The hosts of each service, sorted."""
 Peers = Mapping[str, str]
-"""The peer name that each nickname meant when a file was written. The files of 0.11.0 have none."""
+"""The peer name that each nickname meant when a file was written, as far as it is known."""
 Positions = Mapping[str, Mapping[str, int]]
 """By network and service, which of this host's addresses the service prefers (`core.networks.addresses`)."""
 
@@ -65,12 +65,14 @@ class Applied:
     """This host's nickname at that time."""
     placement: Placement
     positions: Positions
-    data: Mapping[str, DataRecord] | None = None
-    """By service, for those that have data. None if 0.10.0 has written the file."""
+    data: Mapping[str, DataRecord] = field(default_factory=dict)
+    """By service, for those that have data."""
     directory: str = ""
-    """The project's real directory; empty if 0.11.0 has written the file."""
+    """The project's real directory; empty if it is unknown."""
     peers: Peers = field(default_factory=dict)
     unknown: Fields = field(default_factory=dict)
+    is_data_unknown: bool = False
+    """The file does not say which services have data, so one without a record may have some."""
 
     @property
     def here(self) -> list[str]:
@@ -80,7 +82,7 @@ class Applied:
     @property
     def hosts_with_data(self) -> list[str]:
         """The hosts that the records of data mention."""
-        return [host for record in (self.data or {}).values() for host in (*record.hosts, *record.overruled)]
+        return [host for record in self.data.values() for host in (*record.hosts, *record.overruled)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +133,8 @@ def parse_applied(fields: Fields, typed: Fields) -> Applied:
             network: {name: int(position) for name, position in positions.items()}
             for network, positions in fields["positions"].items()
         },
-        data=None if records is None else {name: _parse_record(record) for name, record in records.items()},
+        data={} if records is None else {name: _parse_record(record) for name, record in records.items()},
+        is_data_unknown=records is None,
         directory=unescaped(str(fields.get("directory") or "")),
         peers=_peers(fields.get("peers") or {}),
         unknown=_unknown(typed, applied_fields(Applied("", {}, {}, {}))),
@@ -141,7 +144,7 @@ def parse_applied(fields: Fields, typed: Fields) -> Applied:
 def applied_fields(applied: Applied) -> Fields:
     """Return the value of `x-weave-host`."""
     fields: dict[str, object] = {"host": applied.host, "placement": applied.placement, "positions": applied.positions}
-    if applied.data is not None:
+    if not applied.is_data_unknown:
         fields["data"] = {name: _record_fields(record) for name, record in applied.data.items()}
     return {**fields, "directory": _escaped(applied.directory), "peers": dict(applied.peers), **applied.unknown}
 

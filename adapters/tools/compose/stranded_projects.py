@@ -173,7 +173,7 @@ def _has_script_run(project: str) -> bool:
 
 
 def _directory_of(project: str) -> str:
-    """Return a project's directory; empty if its file is damaged, or was written by 0.11.0."""
+    """Return a project's directory; empty if its file is damaged, or does not name it."""
     # This import is slow, and most hosts have no project.
     from adapters.tools.compose.files import read_applied
 

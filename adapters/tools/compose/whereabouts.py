@@ -146,7 +146,7 @@ def _containers(project: Project, service: str, situation: Situation) -> list[Re
 
 
 def _records(situation: Situation) -> dict[str, DataRecord]:
-    return dict(situation.applied.data or {}) if situation.applied else {}
+    return dict(situation.applied.data) if situation.applied else {}
 
 
 def _applied_hosts(service: str, situation: Situation) -> list[str]:
@@ -161,10 +161,10 @@ def _applied_hosts(service: str, situation: Situation) -> list[str]:
 def _overruled(service: str, containers: Sequence[Replica], situation: Situation) -> frozenset[str]:
     if record := _records(situation).get(service):
         return frozenset(record.overruled)
-    # 0.10.0 did not record this, and accepted all others wherever it found a container of its own.
+    # Without records, a container on this host shows that the user has accepted the others.
     hosts = frozenset(container.host for container in containers)
-    is_from_0_10 = situation.applied is not None and situation.applied.data is None
-    return hosts if is_from_0_10 and situation.me in hosts else frozenset()
+    is_unknown = situation.applied is not None and situation.applied.is_data_unknown
+    return hosts if is_unknown and situation.me in hosts else frozenset()
 
 
 def _has_files_here(
@@ -215,4 +215,4 @@ def _storage_of_departed(project: Project, service: str, situation: Situation) -
         return None
     # Only a placement that records data shows that a service had none.
     applied = situation.applied
-    return () if applied is not None and applied.data is not None and service in applied.placement else None
+    return () if applied is not None and not applied.is_data_unknown and service in applied.placement else None

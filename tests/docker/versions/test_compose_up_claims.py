@@ -13,7 +13,7 @@ from tests.docker.versions.docker_pair import Pair
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.remote_shell import install_remote_shell
 from tests.support.docker_host import eventually
-from tests.support.releases import VERSION_0_16_0
+from tests.support.releases import PREVIOUS
 from tests.support.waiting import eventually_contains
 
 DB = {"db": IDLE | {"volumes": ["data:/data"]}}
@@ -64,17 +64,17 @@ def test_a_database_starts_empty_only_after_its_volume_was_deleted_on_purpose(pa
     b("weave compose-up $B")
 
 
-def test_a_project_of_0_16_0_is_protected_and_moves_between_versions(pair: Pair) -> None:
+def test_a_project_of_the_previous_release_is_protected_and_moves_between_versions(pair: Pair) -> None:
     a, b = on_both(pair, "older", DB, volumes={"data": {}})
     install_remote_shell(pair)
-    install_previous(a.host, VERSION_0_16_0)
-    relaunch(a, OLD_WEAVE, "0.16.0")
+    install_previous(a.host, PREVIOUS)
+    relaunch(a, OLD_WEAVE, "0.17.0")
     a(f"{OLD_WEAVE} compose-up $A; docker exec older-db-1 sh -c 'echo row >/data/file'")
-    await_claims(b, "older", (a, []))
+    await_claims(b, "older", (a, ["older_data"]))
     before = a(RUNS)
     relaunch(a, "weave")
     await_claims(b, "older", (a, ["older_data"]))
-    relaunch(a, OLD_WEAVE, "0.16.0")
+    relaunch(a, OLD_WEAVE, "0.17.0")
     a(f"{OLD_WEAVE} compose-up")
     assert a(RUNS) == before
 

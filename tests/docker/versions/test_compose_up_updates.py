@@ -15,11 +15,13 @@ from tests.support import debian_root
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.download_cache import UnavailableError
-from tests.support.releases import VERSION_0_10_0, VERSION_0_11_0
+from tests.support.releases import PREVIOUS
 
 pytestmark = [pytest.mark.nightly("further variants of a Compose project"), requirements]
 REGISTRY = "127.0.0.1:5000"
 REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
+AS_OF_0_11 = r"""busybox sed -i -e '1s/, "claims": .*/}/' -e '/^  directory:/d' -e '/^  peers:/d' -e '/^    wnl/d'"""
+"""Removes from the project's files what 0.11.0 did not write."""
 
 
 def serve_registry(host: DockerHost, log: Path) -> None:
@@ -65,12 +67,14 @@ def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair:
     assert "no service was changed" in a.refusal("busybox sed -i s/job:1/job:2/ compose.yaml; weave compose-up --pull")
 
 
-def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_downgrade(pair: Pair) -> None:
+def test_a_project_of_the_previous_release_keeps_running_and_survives_a_rename_a_move_and_a_downgrade(
+    pair: Pair,
+) -> None:
     certificates = IDLE | {"volumes": ["/etc/letsencrypt:/certificates"]}
     services = {"db": IDLE | {"volumes": ["data:/data"]}, "proxy": certificates, "api": IDLE}
     a, b = on_both(pair, "mixed", services, volumes={"data": {}})
     for directory in (a, b):
-        install_previous(directory.host, VERSION_0_10_0)
+        install_previous(directory.host, PREVIOUS)
         directory(f"{OLD_WEAVE} compose-up $A=db,proxy $B=proxy,api")
     a("docker exec mixed-db-1 sh -c 'echo orders >/data/rows'")
     containers = [directory("docker ps -q") for directory in (a, b)]
@@ -100,19 +104,18 @@ def test_a_project_of_0_10_0_keeps_running_and_survives_a_rename_a_move_and_a_do
     assert address_of(b.host, "mixed-api-1", "mixed_default") == address
 
 
-def test_a_project_of_0_11_0_keeps_running_and_repeats_without_force_under_both_versions(pair: Pair) -> None:
+def test_a_project_whose_files_lack_peer_names_keeps_running_and_repeats_without_force(pair: Pair) -> None:
     services = {"db": IDLE | {"volumes": ["data:/data", "./files:/files"]}, "web": IDLE}
     a, b = on_both(pair, "kept", services, volumes={"data": {}})
     for directory in (a, b):
-        install_previous(directory.host, VERSION_0_11_0)
-        directory(f"{OLD_WEAVE} compose-up $A=db $B")
+        directory(f"weave compose-up $A=db $B; {AS_OF_0_11} weave.yaml /var/lib/weave-compose/kept.yaml")
     assert "peers:" not in a("echo orders >files/rows; cat weave.yaml")
     runs = "docker inspect --format '{{.Id}} {{.State.StartedAt}}' $(docker ps -q)"
     before = [directory(runs) for directory in (a, b)]
 
-    for weave in ("weave", OLD_WEAVE, "weave"):
+    for _ in range(2):
         for directory in (a, b):
-            assert "note:" not in directory(f"{weave} compose-up 2>&1; docker compose up -d")
+            assert "note:" not in directory("weave compose-up 2>&1; docker compose up -d")
         assert "peers:" in a("cat weave.yaml") == b("cat weave.yaml")
     assert [directory(runs) for directory in (a, b)] == before
 
@@ -120,8 +123,7 @@ def test_a_project_of_0_11_0_keeps_running_and_repeats_without_force_under_both_
 def test_a_second_checkout_is_refused_until_it_has_the_data(pair: Pair) -> None:
     services = {"db": IDLE | {"volumes": ["./data:/data"]}}
     first, second = (Directory(pair, 0, f"{parent}/cloned", services) for parent in ("first", "second"))
-    install_previous(first.host, VERSION_0_11_0)
-    first(f"{OLD_WEAVE} compose-up $A; echo orders >data/rows")
+    first(f"weave compose-up $A; {AS_OF_0_11} /var/lib/weave-compose/cloned.yaml; echo orders >data/rows")
     assert "/first/cloned/data behind" in second.refusal("weave compose-up $A")
     first("weave compose-up; docker compose down")
     assert "/first/cloned/data behind" in second.refusal("weave compose-up $A")

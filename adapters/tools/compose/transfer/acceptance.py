@@ -183,7 +183,7 @@ def _exclusion(side: Side, services: Sequence[str]) -> Contents:
     placement = {**contents.applied.placement, **{name: [source] for name in services}}
     records = {
         name: replace(record, hosts=[source], overruled=()) if name in services else record
-        for name, record in (contents.applied.data or {}).items()
+        for name, record in contents.applied.data.items()
     }
     applied = replace(contents.applied, placement=placement, data=records)
     words = [*without(contents.stored.placement, services), f"{source}={','.join(services)}"]

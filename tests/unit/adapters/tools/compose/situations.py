@@ -14,7 +14,7 @@ from adapters.tools.compose.stored import Stored
 from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 PEERS = {name: f"7e:00:00:00:00:0{name}" for name in "abcdef"}
-HOSTS = [Host(name, is_connected=True, version="0.10.0", peer=PEERS[name]) for name in "abc"]
+HOSTS = [Host(name, is_connected=True, peer=PEERS[name]) for name in "abc"]
 PATHS = {
     **{path: HostPath(path) for path in ("/shop/data", "/shop/live", "/srv/db", "/srv/media", "/var/log")},
     "/shop/app.sqlite": HostPath("/shop/app.sqlite", PathKind.FILE),
@@ -99,7 +99,7 @@ def after_0_11(words: str, project: Project | None = None) -> dict:
 def after_0_10(words: str, project: Project | None = None) -> dict:
     """Return the same without what 0.10.0 did not record."""
     files = after_0_11(words, project)
-    return files | {"applied": replace(files["applied"], data=None)}
+    return files | {"applied": replace(files["applied"], data={}, is_data_unknown=True)}
 
 
 def copied(words: str, project: Project | None = None) -> dict:

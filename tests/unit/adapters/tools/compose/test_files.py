@@ -71,7 +71,9 @@ def declaration_and_services(path: Path) -> tuple[str, str]:
 
 def test_the_files_of_0_10_0_are_read_and_weave_yaml_only_gains_the_peer_names() -> None:
     install_samples(SAMPLES_0_10)
-    assert files.read_applied("shop") == Applied("a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}})
+    assert files.read_applied("shop") == Applied(
+        "a", {"db": ["a"], "web": ["b"]}, {"default": {"db": 1}}, is_data_unknown=True
+    )
     assert convert("").stored == Stored("shop", ["a=db", "b"], ["shop_data"], default_files=True)
     peers = f"  peers:\n    a: '{PEERS['a']}'\n    b: '{PEERS['b']}'\n"
     expected = (SAMPLES_0_10 / "weave.yaml").read_text().replace("networks:", f"{peers}networks:")

@@ -31,7 +31,7 @@ def network(connected: str, unreachable: str = "") -> dict:
     hosts = []
     for word in f"{connected} {unreachable}".split():
         nickname, machine = word.split(":")
-        hosts.append(Host(nickname, word in connected.split(), "0.12.0", PEERS[machine]))
+        hosts.append(Host(nickname, word in connected.split(), PEERS[machine]))
     return {"me": hosts[0].name, "hosts": hosts}
 
 

@@ -25,6 +25,7 @@ from adapters.tools.compose.steps import (
     StopServices,
     WriteFiles,
 )
+from adapters.tools.compose.stored import applied_fields
 from core.defaults import (
     COMPOSE_CONFIG_HASH,
     COMPOSE_PROJECT,
@@ -310,3 +311,8 @@ def test_other_hosts_are_not_told_to_apply_a_placement_that_may_be_outdated(
     fields = after("b=db a") | on(db_on)
     *_, last = summary(plan(words, **fields), situation(**fields), Request(words.split()), target=target)
     assert last.startswith(last_line)
+
+
+def test_first_run_after_a_file_without_records_of_data_writes_them() -> None:
+    applied = plan("", **VOLUME_HERE, **after_0_10("a")).contents.applied
+    assert list(applied_fields(applied)["data"]) == ["db"]
