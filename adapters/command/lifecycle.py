@@ -32,8 +32,8 @@ from adapters.shared.command_line import (
     warn,
 )
 from adapters.shared.container_ids import DOCKER_ID
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
-from adapters.shared.peer_name import JOURNAL_FILE
 from core.defaults import PROXY_SOCKET
 
 PROXY_IN_USE = """\

@@ -13,15 +13,13 @@ import hashlib
 import os
 import re
 import secrets
-from contextlib import closing
 from pathlib import Path
-from urllib.parse import quote
 
 from adapters.shared.atomic_file import atomic_write
+from adapters.shared.journal_query import query_journal
 from adapters.shared.options.values import NAME_SIZE, SettingsError, peer_name
 from core.types import PeerName
 
-JOURNAL_FILE = "journal.db"
 NAME_FILE = "peer-name"
 MACHINE_FILE = "peer-machine"
 """Contains a hash of the identity of the machine for which the name was stored."""
@@ -37,9 +35,9 @@ NODE_ETC = "host/etc"
 def stored_peer_name(data: Path) -> str:
     """Return the stored peer name of this host; empty if there is none.
 
-    The journal (the agent's database) is read first, because earlier versions did not write `NAME_FILE`.
+    The journal (the agent's database) is read first, because its facts belong to the name that it has.
     """
-    name = _name_in_journal(data / JOURNAL_FILE) or _read(data / NAME_FILE)
+    name = _name_in_journal(data) or _read(data / NAME_FILE)
     return name if NAME.fullmatch(name) else ""
 
 
@@ -131,21 +129,11 @@ def _name_from_octets(octets: bytes) -> PeerName:
     return PeerName(":".join(f"{octet:02x}" for octet in (first, *octets[1:])))
 
 
-def _name_in_journal(path: Path) -> str:
-    """Return the peer name in a journal; empty if there is none, or the file is damaged: `Journal.open` reports
-    that."""
-    if not path.exists():
-        return ""
-    import sqlite3
-
+def _name_in_journal(data: Path) -> str:
+    """Return the peer name in the journal; empty if there is none."""
     # If the peer name is damaged, the journal has no stream of that peer.
-    query = "SELECT peer FROM self WHERE peer IN (SELECT peer FROM streams)"
-    try:
-        with closing(sqlite3.connect(f"file:{quote(str(path))}?mode=ro", uri=True, timeout=1.0)) as database:
-            row = database.execute(query).fetchone()
-    except sqlite3.Error:
-        return ""
-    return str(row[0]) if row else ""
+    rows = query_journal(data, "SELECT peer FROM self WHERE peer IN (SELECT peer FROM streams)")
+    return str(rows[0][0]) if rows else ""
 
 
 def _read(path: Path) -> str:

@@ -21,7 +21,7 @@ from adapters.agent.mesh.network_lock import load_identity
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.agent.storage.journal import Journal
 from adapters.shared import password
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 from core.containers.description import Sighting
 from core.defaults import COMPOSE_DIRECTORY
 from core.effects import Answer, Dial, Ok, Persist, SetTimer

@@ -18,24 +18,21 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import sqlite3
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
-from urllib.parse import quote
 
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError
 from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
 from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
+from adapters.agent.storage.own_records import own_record
 from adapters.shared.atomic_file import atomic_write
+from adapters.shared.journal_query import query_journal
 from adapters.shared.options.kubernetes import CLUSTER_FILE, KubernetesOptions
 from adapters.shared.options.settings import Settings
-from adapters.shared.peer_name import JOURNAL_FILE
 from core.facts.keys import node_key
-from core.facts.types import NodeRecord, parse
+from core.facts.types import NodeRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
@@ -162,24 +159,11 @@ def _try_to_save(data: Path, membership: ClusterMembership) -> str:
 
 
 def _membership_in_journal(data: Path) -> ClusterMembership | None:
-    """Return the cluster that this node has last published. Agents before 0.7.0 saved it nowhere else."""
-    query = (
-        "SELECT kind, body FROM facts JOIN streams ON stream = id JOIN self USING (peer) "
-        "WHERE key = ? AND body IS NOT NULL ORDER BY streams.incarnation DESC"
-    )
-    records = (parse(kind, body) for kind, body in _query(data, query, node_key()) if isinstance(body, bytes))
-    return next((ClusterMembership(record.cluster) for record in records if isinstance(record, NodeRecord)), None)
+    """Return the cluster that this node has last published, for a node without the file."""
+    record = own_record(data, node_key(), NodeRecord)
+    return None if record is None else ClusterMembership(record.cluster)
 
 
 def _origins_in_journal(data: Path) -> list[Origin]:
-    return [Origin(*row) for row in _query(data, "SELECT peer, incarnation FROM streams ORDER BY peer, incarnation")]
-
-
-# Any: the types of SQLite's columns.
-def _query(data: Path, query: str, *values: str) -> list[Any]:
-    """Read from the journal; nothing if it is missing or damaged, which `Journal.open` reports."""
-    try:
-        with closing(sqlite3.connect(f"file:{quote(str(data / JOURNAL_FILE))}?mode=ro", uri=True)) as database:
-            return database.execute(query, values).fetchall()
-    except sqlite3.Error:
-        return []
+    rows = query_journal(data, "SELECT peer, incarnation FROM streams ORDER BY peer, incarnation")
+    return [Origin(*row) for row in rows]

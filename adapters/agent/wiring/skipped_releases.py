@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from adapters.agent.storage.last_writer import version_of_last_writer
+from adapters.agent.storage.own_records import own_record
 from adapters.shared.agent_process import OPTIONS
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import Settings
 from adapters.shared.upgrade_check import WHERE_IS_OLDEST
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord
 from core.mesh.connections.oldest_peer import OLDEST, is_too_old
 from datapath.netlink import interfaces
 
@@ -26,12 +28,12 @@ def check_kernel_objects(settings: Settings) -> None:
     """Check that no release before `OLDEST` has left its kernel objects. Raises: Failure, OSError."""
     if _was_last_agent_checked(settings.runtime):
         return
-    version = version_of_last_writer(settings.data)
-    if version and is_too_old(version) and _has_overlay(settings.config.bridge):
+    record = own_record(settings.data, peer_key(), PeerRecord)
+    if record is not None and is_too_old(record.version) and _has_overlay(settings.config.bridge):
         raise Failure(
-            f"{settings.config.version} cannot take over the devices and firewall rules that {version} has left in the "
-            f"kernel; nothing has changed. Run {OLDEST} on this host first, or reboot it, which keeps its saved state. "
-            f"The other hosts need {OLDEST} or later too. {WHERE_IS_OLDEST}"
+            f"{settings.config.version} cannot take over the devices and firewall rules that {record.version} has left "
+            f"in the kernel; nothing has changed. Run {OLDEST} on this host first, or reboot it, which keeps its saved "
+            f"state. The other hosts need {OLDEST} or later too. {WHERE_IS_OLDEST}"
         )
 
 

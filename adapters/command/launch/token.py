@@ -72,7 +72,7 @@ def expanded(
 ) -> list[str]:
     """Replace a token in the arguments or in `env` with a password and, if `with_peer`, its address.
 
-    `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token,
+    `is_strict` also refuses the mistakes that a unit survives. `mark` adds `JOINED` if there is a token,
     and passes its invitation in a pipe (see `take_invitation`). `with_options` passes on the options in a join file.
     `warn` gets the likely mistakes in passwords and files. Raises: Failure.
     """
@@ -144,7 +144,7 @@ def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.envir
     shared |= {option.name: option.value for option in arguments.options if option.name in SAME_ON_ALL_HOSTS}
     shared[SHARE_LABELS] = ",".join(prefixes_in(arguments.values(SHARE_LABELS))) or None
     if shared.get(NETWORK_RANGE_OPTION) in ("", NETWORK_RANGE):
-        # Hosts with an earlier version would refuse the option.
+        # The default needs no option.
         del shared[NETWORK_RANGE_OPTION]
     options = (f"{name}={value}" for name, value in shared.items() if value is not None)
     return shlex.join(("weave", "launch", *(word for word in options if word != OBSERVER), OPTION, token))

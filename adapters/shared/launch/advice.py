@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from adapters.shared import saved_config
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 
 FIRST_LAUNCH = (
     "start a new network with 'weave launch --secure', or run the command that 'weave token' prints on a member"

@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from adapters.shared import saved_config
 from adapters.shared.command_line import Failure
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import is_recorded, last_data_directory, with_recorded_encryption
 from adapters.shared.launch.arguments import DATA_DIR
 from adapters.shared.launch.decide import Decision, Refusal, decide
 from adapters.shared.launch.inputs import Inputs, Stored
+from adapters.shared.launch.missing_config import with_encryption_in_kernel
 from adapters.shared.options.settings import launch_arguments
-from adapters.shared.peer_name import JOURNAL_FILE
-from adapters.shared.saved_config import Encryption
 
 
 def decide_or_fail(inputs: Inputs) -> Decision:
@@ -39,17 +38,5 @@ def data_directories(args: Sequence[str], env: Mapping[str, str], *, has_unit: b
 
 
 def _read(directory: Path, *, has_unit: bool) -> Stored:
-    config = saved_config.load(directory, is_unit=has_unit)
-    has_config, has_journal = saved_config.has_files(directory), (directory / JOURNAL_FILE).exists()
-    if has_journal and not has_config and not config.expects_password and _has_overlay_firewall():
-        config = replace(config, encryption=Encryption.EXPECTED)
-    return Stored(directory, config, has_config, has_journal)
-
-
-def _has_overlay_firewall() -> bool:
-    """Return whether the kernel has the table of an encrypted agent, the only trace that version 0.6.0 leaves."""
-    try:
-        command = ("nft", "list", "table", "inet", "weave-guard")
-        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True).returncode == 0
-    except OSError:
-        return False
+    config = with_encryption_in_kernel(saved_config.load(directory, is_unit=has_unit), directory)
+    return Stored(directory, config, saved_config.has_files(directory), (directory / JOURNAL_FILE).exists())

@@ -19,9 +19,9 @@ from adapters.command.common import request_or_fail
 from adapters.shared import etc_default_weave, systemd_unit
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import settings_of
 from adapters.shared.options.values import MTU_MAX
-from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.weave_net.api import RouterError
 from adapters.shared.weave_net.paths import GATEWAY_CONTAINER
 from adapters.shared.weave_net.preflight import check_connections, check_first_host, first_host, gateway_name

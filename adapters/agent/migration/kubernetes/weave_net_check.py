@@ -18,9 +18,9 @@ from adapters.agent.kubernetes.range_division import CONFIG_MAPS_PATH, NAME, NAM
 from adapters.agent.migration.kubernetes.cluster import PEER_LIST
 from adapters.agent.part import StartError
 from adapters.agent.runtimes.cni.install import READY
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options.kubernetes import FLAG, KubernetesOptions
 from adapters.shared.options.settings import Settings
-from adapters.shared.peer_name import JOURNAL_FILE
 
 API_TIMEOUT_S, RETRY_S = 15.0, 1.0
 """A node's first agent waits this long for kube-proxy. It then starts, and reports the unreachable API server."""

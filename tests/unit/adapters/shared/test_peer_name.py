@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.storage.journal_file import JournalFile
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options.settings import parse
 from adapters.shared.peer_name import (
-    JOURNAL_FILE,
     MACHINE_FILE,
     NAME_FILE,
     delete_peer_name,

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.doctor.host_checks import check_pod_network, host_findings
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options.settings import parse
-from adapters.shared.peer_name import JOURNAL_FILE
 from core.health.diagnostic import ERROR, OK, WARNING
 
 

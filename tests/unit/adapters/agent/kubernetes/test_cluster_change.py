@@ -14,8 +14,8 @@ from adapters.agent.kubernetes import cluster_change
 from adapters.agent.kubernetes.cluster_change import ClusterChange, prepare_node
 from adapters.agent.part import StartError
 from adapters.agent.storage.journal_file import JournalFile
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options.settings import Settings, parse
-from adapters.shared.peer_name import JOURNAL_FILE
 from core.effects import Hangup, Persist
 from core.facts.keys import node_key, peer_key
 from core.facts.types import NodeRecord, PeerRecord, put

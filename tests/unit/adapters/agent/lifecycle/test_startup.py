@@ -14,9 +14,9 @@ from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import describe, settings_of
 from adapters.shared.password import FD_OPTION, stretched, to_pipe
-from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
 KEY = b"k" * 32

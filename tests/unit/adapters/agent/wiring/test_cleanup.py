@@ -13,8 +13,8 @@ from adapters.agent.storage.journal import HISTORY_FILE, Journal
 from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.wiring import cleanup, leftovers
 from adapters.agent.wiring.cleanup import discard_cluster, reset
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options.settings import Settings
-from adapters.shared.peer_name import JOURNAL_FILE
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.core.playbook import ME
 

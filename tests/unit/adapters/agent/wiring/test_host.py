@@ -9,7 +9,7 @@ import pytest
 from adapters.agent.part import StartError
 from adapters.agent.wiring import host
 from adapters.agent.wiring.host import adapted_to_host, check_host
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 from tests.unit.adapters.agent.host_settings import host_settings
 
 

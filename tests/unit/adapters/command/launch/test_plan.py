@@ -16,10 +16,10 @@ from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import write_options
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
-from adapters.shared.launch import gather
+from adapters.shared.journal_query import JOURNAL_FILE
+from adapters.shared.launch import missing_config
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import split, stretched
-from adapters.shared.peer_name import JOURNAL_FILE
 
 Launcher = Callable[..., Plan]
 
@@ -115,7 +115,7 @@ def test_resume_of_an_encrypted_host_without_a_saved_key_requires_the_password(
 ) -> None:
     (tmp_path / JOURNAL_FILE).touch()
     write_options(tmp_path, ["--name", "::1", "host1"])
-    monkeypatch.setattr(gather, "_has_overlay_firewall", lambda: True)
+    monkeypatch.setattr(missing_config, "_has_overlay_firewall", lambda: True)
     with pytest.raises(Failure, match="its password was not saved"):
         launch("--resume")
     assert launch("--resume", password="secret").args == ["--name", "::1", "--resume"]

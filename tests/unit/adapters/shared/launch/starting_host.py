@@ -19,8 +19,8 @@ from adapters.shared import etc_default_weave, last_launch, password, saved_conf
 from adapters.shared.agent_process import LaunchError, write_options
 from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options import settings
-from adapters.shared.peer_name import JOURNAL_FILE
 from tests.support.problems import problem_text
 
 TOKEN = encode("secret", "host1")

@@ -15,7 +15,7 @@ import shutil
 
 import pytest
 
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 from tests.unit.adapters.shared.launch.starting_host import REFUSALS, TOKEN, StartingHost
 
 pytestmark = pytest.mark.system

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from adapters.shared.agent_process import write_options
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.launch.gather import data_directories
 from adapters.shared.launch.inputs import Stored
-from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption
 
 

@@ -1,4 +1,4 @@
-"""What this version saves starts an agent of version 0.6.0 too, and loses nothing for this version."""
+"""What this version saves starts an agent of the previous release too, and loses nothing for this version."""
 
 from __future__ import annotations
 
@@ -13,25 +13,18 @@ from adapters.shared import agent_process, saved_config
 from adapters.shared.options import newer_options
 from adapters.shared.options.settings import help_text, value_options
 from adapters.shared.saved_config import Launch, SavedConfig
-from tests.support.releases import VERSION_0_6_0, released_weave
+from tests.support.releases import PREVIOUS, released_weave
 
 ARGS = ["--ephemeral", "--mtu", "1300", "host1"]
-UNLISTED = (
-    "--tls --tlsverify --tlscacert --tlscert --tlskey --no-detect-tls "
-    "--without-dns --plugin-socket --plugin-mesh-socket"
-)
-"""Options that version 0.6.0 accepts, although its help omits them."""
-NEVER_SAVED = {"join-file", "password-file", "old-password-file"}
-"""The command reads these files, and the agent refuses the options."""
 
 
-def test_every_option_that_version_0_6_0_lacks_is_listed(tmp_path: Path) -> None:
-    old = subprocess.check_output((released_weave(VERSION_0_6_0, tmp_path), "launch", "--help"), text=True)
-    current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old + UNLISTED))
+def test_every_option_that_the_previous_release_lacks_is_listed(tmp_path: Path) -> None:
+    old = subprocess.check_output((released_weave(PREVIOUS, tmp_path), "launch", "--help"), text=True)
+    current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old))
+    assert "mtu" in released
     assert {
-        name: f"--{name}" in value_options() for name in current - released - NEVER_SAVED
+        name: f"--{name}" in value_options() for name in current - released
     }.items() <= newer_options.TAKES_VALUE.items()
-    assert not released & newer_options.TAKES_VALUE.keys()
 
 
 def test_newer_options_are_saved_outside_the_arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from adapters.shared.command_line import Failure
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.saved_config import CONFIG, KEY
 from adapters.shared.weave_net.preflight import (
     check_first_host,

@@ -8,7 +8,7 @@ import pytest
 
 from adapters.shared import agent_process
 from adapters.shared.command_line import Failure
-from adapters.shared.peer_name import JOURNAL_FILE
+from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.weave_net import firewall
 from adapters.tools.migration import state
 from adapters.tools.migration.move import move
