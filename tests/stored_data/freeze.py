@@ -53,6 +53,8 @@ volumes: {{cached: {{}}, orders: {{}}}}
 STORED = ("etc/default/weave", "etc/weave", "var/lib/weave", "var/lib/weave-compose", PROJECT, RECORDING)
 SETTLE_S = 8
 """Long enough for gossip, health checks and the agent's polling of project files."""
+DISCONNECT_S = 75
+"""Long enough for hosts to give up a silent link."""
 
 
 def main() -> None:
@@ -99,7 +101,7 @@ def _populate(version: str, hosts: Sequence[Host]) -> None:
         time.sleep(SETTLE_S)
         host1.shell("weave revoke host4")
         hosts[3].crash()
-    _separate(version, host3, (host1, host2))
+    _separate(version, host3, host1)
 
 
 def _launch(version: str, hosts: Sequence[Host]) -> None:
@@ -150,22 +152,19 @@ def _place_project(version: str, host1: Host, host2: Host) -> None:
             host.shell(script, "services:\n" + "".join(f"  {service}: {{scale: 0}}\n" for service in elsewhere))
 
 
-def _separate(version: str, host: Host, others: Sequence[Host]) -> None:
+def _separate(version: str, host: Host, target: Host) -> None:
     """Forget the host's only target, and close its connections."""
-    target = others[0]
     host.shell(f"weave forget {target.address}")
-    if not has(version, "separation of groups"):
-        for other in others:
-            host.shell(f"weave forget {other.address}")
-            other.shell(f"weave forget {host.address}")
     time.sleep(SETTLE_S)
-    if not has(version, "saved launch"):
-        host.shell(f"sed -i 's/{target.address}/--resume/' /etc/default/weave; systemctl restart weave")
-    elif not has(version, "restart keeps targets"):
-        host.shell(f"weave stop; weave launch {OPTIONS} {NO_DOCKER} --password {PASSWORD} --resume")
-    else:
+    if has(version, "restart completes a separation"):
         host.shell("systemctl restart weave")
-    time.sleep(SETTLE_S)
+    else:
+        if not has(version, "saved launch"):
+            host.shell(f"sed -i 's/{target.address}/--resume/' /etc/default/weave")
+        host.shell("ip link set eth0 down")
+        time.sleep(DISCONNECT_S)
+        host.shell("ip link set eth0 up")
+    time.sleep(2 * SETTLE_S)
     assert _connections(host) == 0, "the release has not separated the hosts"
 
 

@@ -30,9 +30,8 @@ FIRST_WITH = {
     # Before, the operator wrote /etc/default/weave and enabled the unit.
     "saved launch": "0.4.0",
     "join token": "0.5.0",
-    "restart keeps targets": "0.5.0",
-    # Before, `weave forget` kept only one pair of hosts apart.
-    "separation of groups": "0.5.0",
+    # Before, the hosts reconnected unless the link stayed down for a while.
+    "restart completes a separation": "0.5.0",
     "saved configuration": "0.7.0",
     "lock": "0.8.0",
     "compose-override": "0.8.1",
