@@ -8,11 +8,11 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime
 
-SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
+from core.formats.durations import duration_ms
+
 WALL_MAX_MS = 253_402_300_799_999
 """The end of the year 9999."""
-_AGO = re.compile(r"-((?:\d{1,6}[smhd])+)|((?:\d{1,6}[smhd])+)\s+ago")
-_PART = re.compile(r"(\d+)([smhd])")
+_AGO = re.compile(r"-(\S+)|(\S+)\s+ago")
 _TODAY = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?")
 FORMS = "expected 2026-11-25T10:15:00Z, 10:15 or 10:15:30 (today, UTC), -5m, '5m ago', or seconds since 1970"
 
@@ -36,8 +36,8 @@ def _read(text: str, now_ms: int) -> int | None:
         return None
     ago = _AGO.fullmatch(text)
     if ago is not None:
-        parts = _PART.findall(ago[1] or ago[2])
-        return now_ms - 1000 * sum(int(number) * SECONDS[unit] for number, unit in parts)
+        span_ms = duration_ms(ago[1] or ago[2])
+        return None if span_ms is None else now_ms - span_ms
     today = _TODAY.fullmatch(text)
     if today is not None:
         hours, minutes, seconds = (int(part or 0) for part in today.groups())

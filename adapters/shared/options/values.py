@@ -14,6 +14,7 @@ from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
 from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN, MTU_MIN_IPV6, NETWORK_PREFIX, NETWORK_RANGE
 from core.dns.fqdn import problem_of
+from core.formats.durations import duration_ms
 from core.formats.numbers import whole_number
 from core.ipam.address_range import Universe, subnets_of
 from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
@@ -59,11 +60,10 @@ def number(option: str, value: object, low: int, high: int) -> int:
 
 def span_ms(option: str, text: str) -> int:
     """Parse a Go duration such as `5s`, `500ms` or `1m`, from 1 ms to 1 h. Raises: SettingsError."""
-    match = re.fullmatch(r"(\d{1,6}(?:\.\d{1,3})?)(ms|s|m)", text)
-    duration_ms = int(float(match[1]) * {"ms": 1, "s": 1_000, "m": 60_000}[match[2]]) if match else 0
-    if not 0 < duration_ms <= SPAN_MAX_MS:
+    span = duration_ms(text) or 0
+    if not 0 < span <= SPAN_MAX_MS:
         raise SettingsError(f"{option} {text}: expected a duration such as 5s or 500ms, up to one hour")
-    return duration_ms
+    return span
 
 
 def http_listener(option: str, text: str) -> str:

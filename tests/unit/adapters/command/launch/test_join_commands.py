@@ -49,7 +49,7 @@ def test_listing_the_invitations_creates_none(host: FakeHost) -> None:
     assert host.agent.changes == []
 
 
-@pytest.mark.parametrize("lifetime", ["", "0s", "10", "1w", "1.5h", "-1h", "999999999d"])
+@pytest.mark.parametrize("lifetime", ["", "0s", "10", "1w", "1,5h", "-1h", "999999999d"])
 def test_invalid_lifetime_creates_no_invitation(fake_host: FakeHost, lifetime: str) -> None:
     error, message = (Failure, "--expires needs a duration") if lifetime else (UsageError, "--expires is empty")
     with pytest.raises(error, match=message):
