@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from adapters.command.host_list import LOCKED, Item, admitted_by, kind_of, named_networks
 from core.defaults import DOCKER_NETWORK
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text
+from core.wording.tables import aligned
 
 EMPTY = "-"
 _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
@@ -95,8 +96,7 @@ def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) 
     """Return a heading and a line for each item. Columns that are empty in all lines are left out."""
     cells = {title: [cell(item) or EMPTY for item in items] for title, cell in columns.items()}
     shown = [[title, *texts] for title, texts in cells.items() if any(text != EMPTY for text in texts)]
-    widths = [max(map(len, column)) for column in shown]
-    return ["  ".join(map(str.ljust, row, widths)) for row in zip(*shown, strict=True)]
+    return aligned(list(zip(*shown, strict=True)))
 
 
 def _quality(host: Item) -> LinkQuality:

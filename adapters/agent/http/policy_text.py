@@ -15,6 +15,7 @@ from core.types import utc_text
 from core.views.snapshot import Snapshot
 from core.views.status import Status
 from core.wording.lists import abridged
+from core.wording.tables import aligned
 
 HEAD = ("POLICY", "KIND", "LOCAL MATCHES", "ENFORCED ON", "SINCE (UTC)", "BY")
 
@@ -26,10 +27,9 @@ def policies_text(status: Status) -> str:
     """Return a table row for each policy, followed by any problems; empty if there is nothing to show."""
     policy_status = status.policy or NO_POLICY
     rows = [HEAD, *(_row(policy, policy_status) for policy in policy_status.policies)]
-    widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
     lines: list[str] = []
-    for row, policy in zip(rows, (None, *policy_status.policies), strict=True):
-        lines.append("  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip())
+    for line, policy in zip(aligned(rows), (None, *policy_status.policies), strict=True):
+        lines.append(line)
         if policy is not None and policy.problem:
             lines.append(f"  ! stricter than written: {policy.problem}")
         if policy is not None and policy.uncovered:
