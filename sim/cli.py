@@ -19,7 +19,6 @@ from pathlib import Path
 from core.coverage_marks import MARKS
 from core.formats.numbers import whole_number
 from core.formats.recording import PREFIX as RECORDING
-from core.formats.text_encoding import text_of
 from sim.expected.state import Violation
 from sim.explore.campaign import Engine, explore
 from sim.explore.dask_cluster import Cluster
@@ -290,9 +289,7 @@ def _load(path: Path) -> Scenario:
     if data.startswith(RECORDING):
         raise Failure(f"{path} is a recording of one agent, not a scenario: use 'weave sim replay'")
     try:
-        scenario = load(text_of(data))
-    except UnicodeDecodeError as error:
-        raise Failure(f"{path} is neither a scenario nor a recording: invalid text at byte {error.start}") from error
+        scenario = load(data)
     except ScenarioError as error:
         raise Failure(f"{path}: {error}") from error
     _print_warnings(path, expectation_mistakes(scenario))

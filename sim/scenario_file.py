@@ -50,7 +50,7 @@ def dump(scenario: Scenario, *, omits_defaults: bool = False) -> str:
     return f'{head[:-2]},\n "steps": [\n{lines}\n ]\n}}\n'
 
 
-def load(text: str) -> Scenario:
+def load(text: str | bytes) -> Scenario:
     """Parse and validate a scenario. Raises: ScenarioError."""
     try:
         record = json.loads(text)

@@ -1,13 +1,14 @@
-"""Reads a file of policies for `weave policy apply`: YAML or JSON, in UTF-8 or UTF-16."""
+"""Reads a file of policies for `weave policy apply`: YAML or JSON."""
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 from adapters.shared.command_line import Failure
+from adapters.shared.input_files import FileError, read_bytes
 from core.formats.parse_errors import parse_error_text
 from core.policy.parse_yaml import documents_of
 from core.policy.spelling import check_spelling
@@ -21,7 +22,9 @@ SIZE_MAX = 1024 * 1024
 def documents(path: str) -> Iterator[Any]:
     """Yield the objects of a file, or of standard input for `-`. Raises: Failure."""
     try:
-        yield from documents_of(_text(path), path)
+        yield from documents_of(read_bytes(sys.stdin.buffer if path == "-" else Path(path), SIZE_MAX), path)
+    except FileError as error:
+        raise Failure(f"{path} {error}") from error
     except PolicyError as error:
         raise Failure(str(error)) from error
     except ValueError as error:
@@ -29,23 +32,8 @@ def documents(path: str) -> Iterator[Any]:
 
 
 def spelling_warnings(parsed: Iterable[Any]) -> list[str]:
-    """Check documents for typing mistakes, which an older agent would accept. Raises: Failure."""
+    """Check documents for typing mistakes, which the agent would accept. Raises: Failure."""
     try:
         return [warning for document in parsed for warning in check_spelling(document)]
     except PolicyError as error:
         raise Failure(str(error)) from error
-
-
-def _text(path: str) -> str:
-    """Return a file as YAML. Raises: Failure, ValueError."""
-    try:
-        if path == "-":
-            data = sys.stdin.buffer.read(SIZE_MAX + 1)
-        else:
-            with open(path, "rb") as file:
-                data = file.read(SIZE_MAX + 1)
-    except OSError as error:
-        raise Failure(f"{path} cannot be read: {error.strerror}") from error
-    if len(data) > SIZE_MAX:
-        raise Failure(f"{path} has more than {SIZE_MAX} bytes; split it")
-    return data.decode(json.detect_encoding(data))

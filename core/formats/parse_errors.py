@@ -7,5 +7,12 @@ def parse_error_text(error: Exception) -> str:
     """Return the parser's message, unless the input has only hit one of the interpreter's limits."""
     if isinstance(error, RecursionError):
         return "it is nested too deeply"
+    if isinstance(error, UnicodeDecodeError):
+        return f"it {not_utf_8(error.start)}"
     # Python has no type of exception for its limit on digits.
     return "a number in it has too many digits" if "int_max_str_digits" in str(error) else str(error)
+
+
+def not_utf_8(offset: int) -> str:
+    """Return the end of a sentence about a file whose bytes are no text."""
+    return f"is not valid UTF-8 (see byte {offset}): save it as UTF-8"

@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from core.formats.parse_errors import parse_error_text
+from core.formats.parse_errors import not_utf_8, parse_error_text
 from core.policy.spelling import closest
 from core.policy.strict_reader import PolicyError, invalid_port_name_reason
 
@@ -36,23 +36,28 @@ PORT_NAMES = (("ports", "port"), ("protocols", "destinationNamedPort"))
 INTEGER = re.compile(r"[-+]?(0|[1-9][0-9_]*|0x[0-9a-fA-F]+)")
 NUMBER_LIKE = re.compile(r"[-+]?([0-9.][0-9._:]*([eE][-+]?[0-9]+)?|0o[0-7]+)")
 """Values that are strings to PyYAML, but numbers to other parsers or to their author."""
-NO_BREAK_SPACE = "\u00a0"
+NO_BREAK_SPACE = "\u00a0".encode()
 """Text that is copied from a web page often has it."""
 UNCHANGED_KEY = re.compile(r"0|[1-9][0-9]*|true|false")
 """Keys that are not strings in YAML, but are spelled the same in JSON."""
 
 
 # Any: the agent validates the content of a document.
-def documents_of(text: str, source: str) -> Iterator[Any]:
+def documents_of(text: bytes, source: str) -> Iterator[Any]:
     """Yield the objects of a text. `source` names it in errors. Raises: PolicyError."""
     try:
         parsed = [document for document in map(_value, yaml.compose_all(text, _Loader)) if document is not None]
     except _LineError as error:
         raise PolicyError(f"{source}, {error}") from error
+    except yaml.reader.ReaderError as error:
+        # PyYAML gives this name as the encoding of a text that has a control character.
+        is_control = error.encoding == "unicode" and error.character != 0
+        why = f"has a control character (see position {error.position})" if is_control else not_utf_8(error.position)
+        raise PolicyError(f"{source} {why}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
-        why = " ".join(parse_error_text(error).replace('"<unicode string>", ', "").split())
+        why = " ".join(parse_error_text(error).replace('"<byte string>", ', "").split())
         if NO_BREAK_SPACE in text:
-            line = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
+            line = text.count(b"\n", 0, text.index(NO_BREAK_SPACE)) + 1
             why += f"; line {line} has a no-break space, which YAML does not read as a space"
         raise PolicyError(f"{source} is not a valid YAML policy file: {why}") from error
     for document in parsed:

@@ -105,7 +105,7 @@ class ApplyPolicyYaml(HostAction):
         # The rest of the simulator runs without PyYAML, as in `make demo-sim`.
         from core.policy.parse_yaml import documents_of
 
-        parsed = list(documents_of(self.text, "the text"))
+        parsed = list(documents_of(self.text.encode(errors="surrogatepass"), "the text"))
         if not any(isinstance(document, dict) for document in parsed):
             raise PolicyError("there is no policy in the text: pass the contents of a policy file, not its name")
         documents = tuple(map(json.dumps, parsed))

@@ -19,7 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from adapters.agent.part import StartError
+from adapters.shared.input_files import read_bytes, read_text
 from adapters.shared.options.kubernetes import KubernetesOptions
+from core.formats.parse_errors import not_utf_8
 from core.types import address_of
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -136,10 +138,13 @@ def from_kubeconfig(path: str) -> ApiAccess:
 
 
 def _parsed(path: str) -> Mapping[str, Any]:
-    text = _read(path)
+    try:
+        data = read_bytes(Path(path), FILE_SIZE_MAX)
+    except ValueError as error:
+        raise AccessError(f"{path} {error}") from error
     try:
         # JSON is YAML, too, and needs no library.
-        config = json.loads(text)
+        config = json.loads(data)
     except (ValueError, RecursionError):
         try:
             import yaml
@@ -149,7 +154,9 @@ def _parsed(path: str) -> Mapping[str, Any]:
                 "--minify -o json'"
             ) from error
         try:
-            config = yaml.safe_load(text)
+            config = yaml.safe_load(data)
+        except yaml.reader.ReaderError as error:
+            raise AccessError(f"{path} {not_utf_8(error.position)}") from error
         except (yaml.YAMLError, ValueError, RecursionError) as error:
             raise AccessError(f"{path} is no kubeconfig: {error}") from error
     if not isinstance(config, dict):
@@ -180,14 +187,9 @@ def _text(value: object) -> str:
 
 def _read(path: str) -> str:
     try:
-        with open(path, "rb") as file:
-            data = file.read(FILE_SIZE_MAX + 1)
-        if len(data) <= FILE_SIZE_MAX:
-            # PowerShell writes UTF-16, and Notepad a byte order mark.
-            return data.decode(json.detect_encoding(data))
-    except (OSError, ValueError) as error:
-        raise AccessError(f"{path} cannot be read: {error}") from error
-    raise AccessError(f"{path} has more than {FILE_SIZE_MAX} bytes")
+        return read_text(Path(path), FILE_SIZE_MAX)
+    except ValueError as error:
+        raise AccessError(str(error)) from error
 
 
 def _context(ca: str, certificate: str, key: str, *, is_verified: bool) -> ssl.SSLContext:

@@ -12,8 +12,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from adapters.command.input_files import FileError, read_text
 from adapters.shared.command_line import Failure
+from adapters.shared.input_files import FileError, read_text
 from adapters.shared.join_token import FORM, resembles_token
 from adapters.shared.options.go_flags import Argument
 from adapters.shared.options.settings import launch_arguments

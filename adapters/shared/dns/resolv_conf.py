@@ -16,7 +16,6 @@ from collections.abc import Collection
 from pathlib import Path
 
 from core.defaults import DNS_PORT
-from core.formats.text_encoding import text_of
 from core.ordered_set import OrderedSet
 
 CHECK_MS = 1_000
@@ -82,11 +81,8 @@ def servers_of_docker() -> tuple[str, ...]:
 
 def servers_of(content: bytes) -> tuple[tuple[str, int], ...]:
     """Return the addresses and ports of the servers in the content of a file, in order."""
-    try:
-        text = text_of(content)
-    except UnicodeDecodeError:
-        # Comments may contain any bytes.
-        text = content.decode("ascii", "replace")
+    # Comments may contain any bytes, and nobody would see a message about them.
+    text = content.decode("utf-8-sig", "replace")
     servers: OrderedSet[tuple[str, int]] = OrderedSet()
     for line in text.splitlines():
         match = _NAMESERVER.match(line)

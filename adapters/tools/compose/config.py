@@ -13,7 +13,8 @@ from typing import Any, BinaryIO, ClassVar
 
 import yaml
 
-from core.formats.text_encoding import text_of
+from adapters.shared.input_files import FileError, read_bytes
+from core.formats.parse_errors import not_utf_8
 
 SIZE_MAX = 2 * 1024 * 1024
 """In bytes. The largest popular projects print less than a tenth of this."""
@@ -36,20 +37,15 @@ class ComposeError(Exception):
 def read_config(source: BinaryIO, *, guesses_types: bool = False) -> Any:
     """Return the parsed input. In YAML, every scalar except null is a string by default. Raises: ComposeError."""
     try:
-        data = source.read(SIZE_MAX + 1)
-    except OSError as error:
-        raise ComposeError(f"cannot be read: {error.strerror}") from None
-    if len(data) > SIZE_MAX:
-        raise ComposeError(f"has more than {SIZE_MAX} bytes, which is the limit")
-    try:
-        text = text_of(data)
-    except UnicodeDecodeError as error:
-        raise ComposeError(f"is not valid UTF-8 (see byte {error.start})") from None
-    try:
+        data = read_bytes(source, SIZE_MAX)
         # PyYAML rejects the tabs with which JSON may be indented.
         with contextlib.suppress(ValueError):
-            return _checked_depth(json.loads(text))
-        return _checked_depth(_load((_TypedLoader if guesses_types else _Loader)(text)))
+            return _checked_depth(json.loads(data))
+        return _checked_depth(_load((_TypedLoader if guesses_types else _Loader)(data)))
+    except FileError as error:
+        raise ComposeError(str(error)) from None
+    except yaml.reader.ReaderError as error:
+        raise ComposeError(not_utf_8(error.position)) from None
     except RecursionError:
         raise ComposeError("is nested too deeply") from None
     except yaml.YAMLError as error:

@@ -35,7 +35,7 @@ from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
 
-from adapters.command.input_files import FileError, read_text
+from adapters.shared.input_files import FileError, read_text
 from core.formats.parse_errors import parse_error_text
 
 # An interface name has 15 bytes, and a link's end is called `to-<host>`.

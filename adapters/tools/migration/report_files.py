@@ -11,8 +11,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.command.input_files import FileError, read_json, read_text
 from adapters.shared.command_line import Failure
+from adapters.shared.input_files import FileError, read_json, read_text
 from adapters.shared.weave_net.report import MALFORMED, OldReport, parse_report
 from adapters.shared.weave_net.router_options import identity_options
 

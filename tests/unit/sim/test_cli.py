@@ -191,7 +191,7 @@ def test_shrink_rejects_a_scenario_without_a_violation(directory: Path, capsys: 
     ("content", "message"),
     [
         (None, "cannot read x.json: No such file or directory"),
-        (b"\xe4\xf6", "x.json is neither a scenario nor a recording: invalid text at byte 0"),
+        (b"\xe4\xf6", "x.json: not JSON: it is not valid UTF-8 (see byte 0): save it as UTF-8"),
         (b"{", "x.json: not JSON"),
         (b"{}", "x.json: field 'format': this version reads format"),
         (b"weave recording 1\n", "x.json: "),

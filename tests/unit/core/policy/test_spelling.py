@@ -35,12 +35,12 @@ WRONG_KEYS = (
 
 
 def stored(text: str) -> dict[str, str]:
-    return validated(tuple(map(json.dumps, documents_of(text, "file"))))
+    return validated(tuple(map(json.dumps, documents_of(text.encode(), "file"))))
 
 
 def warnings(text: str) -> list[str]:
     assert stored(text)
-    return [warning for document in documents_of(text, "file") for warning in check_spelling(document)]
+    return [warning for document in documents_of(text.encode(), "file") for warning in check_spelling(document)]
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_a_key_in_another_domain_is_not_a_typing_mistake(key: str) -> None:
 
 
 def test_a_policy_that_exists_already_is_not_checked() -> None:
-    (document,) = documents_of(FILE.replace(KEY, "weavenet/interface"), "file")
+    (document,) = documents_of(FILE.replace(KEY, "weavenet/interface").encode(), "file")
     assert fail_closed_policy_of(document).problem == ""
 
 

@@ -94,8 +94,15 @@ def test_yaml_kubeconfig_without_pyyaml_suggests_a_kubectl_command(
         from_kubeconfig(write_kubeconfig(tmp_path, "a: b"))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("head", ["", "# YAML\r\n"])
 def test_kubeconfig_in_utf_16_or_with_a_bom_is_read(tmp_path: Path, encoding: str, head: str) -> None:
     (tmp_path / "config").write_text(head + json.dumps(CONFIG), encoding)
     assert from_kubeconfig(str(tmp_path / "config")).token == "secret"
+
+
+@pytest.mark.parametrize("encoding", ["latin-1", "utf-16-be"])
+def test_kubeconfig_in_another_encoding_is_refused_with_the_cause(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "config").write_text("# Büro\n" + json.dumps(CONFIG), encoding)
+    with pytest.raises(AccessError, match="save it as UTF-8"):
+        from_kubeconfig(str(tmp_path / "config"))

@@ -21,7 +21,7 @@ def with_file(tmp_path: Path, option: str, content: bytes, *more: str) -> tuple[
     return split(token.expanded([option, str(tmp_path / "file"), *more], {}, with_peer=True, mark=True), {})
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["", "\n", "\r\n", "\n\n"])
 def test_a_password_is_read_without_byte_order_mark_and_newlines(tmp_path: Path, encoding: str, end: str) -> None:
     assert with_file(tmp_path, "--password-file", f"pä ss {end}".encode(encoding)) == ("pä ss ", [])

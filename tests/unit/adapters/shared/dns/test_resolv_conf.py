@@ -34,13 +34,13 @@ nameserver fe80::1%eth0
     "content",
     [
         b"\xef\xbb\xbfnameserver 192.0.2.1\r\nnameserver\t192.0.2.2\r\n",
-        "\ufeffnameserver 192.0.2.1\r\nnameserver 192.0.2.2\r\n".encode("utf-16-le"),
+        "# Büro\nnameserver 192.0.2.1\nnameserver 192.0.2.2\n".encode("latin-1"),
         b"nameserver 192.0.2.1;first\nnameserver 192.0.2.2#second",
         b"options rotate timeout:1 attempts:1\n; nameserver 192.0.2.9\n nameserver 192.0.2.1\n\nnameserver 192.0.2.2",
         "domain großdorf.example\nnameserver 192.0.2.1\nnameservers 192.0.2.9\nnameserver 192.0.514".encode(),
     ],
 )
-def test_parser_accepts_bom_utf16_crlf_and_trailing_comments(content: bytes) -> None:
+def test_parser_accepts_bom_crlf_and_trailing_comments(content: bytes) -> None:
     assert servers_of(content) == (("192.0.2.1", 53), ("192.0.2.2", 53))
 
 

@@ -65,5 +65,5 @@ def test_invalid_lab_file_error_names_the_cause(text: str, message: str) -> None
 
 
 def test_missing_lab_file_error_includes_the_path(tmp_path) -> None:  # type: ignore[no-untyped-def]
-    with pytest.raises(LabError, match=r"cannot read .*none\.toml"):
+    with pytest.raises(LabError, match=r"none\.toml cannot be read"):
         load(tmp_path / "none.toml")

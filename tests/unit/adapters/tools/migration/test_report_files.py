@@ -62,7 +62,7 @@ def test_live_local_dns_entries_and_a_first_to_last_ip_range_are_parsed(tmp_path
     assert report.universe == "10.32.0.0/12"
 
 
-@pytest.mark.parametrize("text", ["", "[]", "{}", '{"Router": 7}', '{"Router": {"Name": "a"}}', "\x00\xff", "null"])
+@pytest.mark.parametrize("text", ["", "[]", "{}", '{"Router": 7}', '{"Router": {"Name": "a"}}', "\x01\xff", "null"])
 def test_invalid_or_missing_report_is_refused(tmp_path: Path, text: str) -> None:
     path = tmp_path / "report"
     path.write_text(text)

@@ -1,4 +1,4 @@
-"""Tests reading user-supplied files in any encoding, of any size, and with invalid content."""
+"""Tests reading user-supplied files of any size, and with invalid content."""
 
 from __future__ import annotations
 
@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.input_files import FileError, read_json, read_text
 from adapters.shared.command_line import Failure
+from adapters.shared.input_files import FileError, read_json, read_text
 from adapters.tools.lab.file import LabError, load
 from adapters.tools.migration.report_files import read_ps, read_report
 
 LAB = '[lab]\nname = "büro"\n'
 REPORT = json.dumps({"Router": {"Name": "7e:00:00:00:00:01", "NickName": "büro", "Port": 6783}}, ensure_ascii=False)
 PS = "weave:expose 7e:00:00:00:00:01\n0123456789ab 7e:00:00:00:00:02 10.32.0.1/12\n"
-ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"]
+ENCODINGS = ["utf-8", "utf-8-sig"]
 DEEP = "[" * 100_000 + "]" * 100_000
 
 
@@ -26,13 +26,22 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.mark.parametrize("encoding", ENCODINGS)
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_files_are_read_in_utf_8_or_utf_16_with_any_line_ending(path: Path, encoding: str, end: str) -> None:
+def test_files_are_read_with_or_without_a_byte_order_mark_and_with_any_line_ending(
+    path: Path, encoding: str, end: str
+) -> None:
     path.write_bytes(LAB.replace("\n", end).encode(encoding))
     assert read_text(path, 100) == LAB
     path.write_bytes(REPORT.replace("\n", end).encode(encoding))
     assert read_report(path).nickname == "büro"
     path.write_bytes(PS.replace("\n", end).encode(encoding))
     assert [container.name for container in read_ps(path)] == ["weave:expose", "0123456789ab"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_other_encodings_are_never_misread(path: Path, encoding: str) -> None:
+    path.write_bytes("password\n".encode(encoding))
+    with pytest.raises(FileError, match="save it as UTF-8"):
+        read_text(path, 100)
 
 
 def test_invalid_utf_8_oversized_files_and_directories_are_refused(path: Path) -> None:
