@@ -10,7 +10,6 @@ import contextlib
 import ipaddress
 import shlex
 import sys
-import time
 from itertools import takewhile
 from urllib.parse import urlencode
 
@@ -27,6 +26,7 @@ from adapters.command.ps_lines import listed_id, with_containers
 from adapters.shared.agent_client import AgentError, PermissionDenied, Refused, RouteNotFound, query, send_request
 from adapters.shared.command_line import Failure, sanitize_for_terminal
 from adapters.shared.http_message import quoted
+from adapters.shared.polling import polls
 from core.defaults import DNS_DOMAIN, EXTERN
 
 WAIT_S, POLL_S, ANSWER_S = 60.0, 0.2, 5.0
@@ -128,8 +128,7 @@ def _with_query(route: str, options: tuple[str, ...]) -> str:
 
 def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float) -> str:
     """Return the addresses of the ready containers with a name, once there is one. The agent may start meanwhile."""
-    until_s = time.monotonic() + timeout_s
-    while True:
+    for _ in polls(timeout_s, POLL_S):
         try:
             if addresses := query(control_socket(), _with_query(route, ("ready=true", *options)), timeout_s=ANSWER_S):
                 return addresses
@@ -143,10 +142,8 @@ def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float)
             raise Failure(str(error)) from error
         except AgentError as error:
             why = str(error)
-        if time.monotonic() >= until_s:
-            hint = "" if options else _project_hint(name, route)
-            raise Failure(f"timed out after {timeout_s:g} s waiting for {name}: {why}\n{hint}".rstrip())
-        time.sleep(POLL_S)
+    hint = "" if options else _project_hint(name, route)
+    raise Failure(f"timed out after {timeout_s:g} s waiting for {name}: {why}\n{hint}".rstrip())
 
 
 def _project_hint(name: str, route: str) -> str:

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from adapters.shared.options import newer_options
+from adapters.shared.polling import polls
 from adapters.shared.proc_stat import read_stat
 
 STOP_TIMEOUT_S = 20.0
@@ -100,11 +100,9 @@ def end(pid: int, *, is_replaced: bool = False) -> None:
                 os.kill(pid, signal_number)
         except ProcessLookupError:
             return
-        deadline = time.monotonic() + STOP_TIMEOUT_S
-        while time.monotonic() < deadline:
+        for _ in polls(STOP_TIMEOUT_S, POLL_S):
             if not is_alive(pid):
                 return
-            time.sleep(POLL_S)
 
 
 def is_alive(pid: int) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
-from time import monotonic, sleep
+from time import monotonic
 from urllib.parse import quote
 
 from adapters.shared import systemd_unit
@@ -16,6 +16,7 @@ from adapters.shared.agent_process import MARKER, running_pid
 from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import exchange
+from adapters.shared.polling import polls
 
 POLL_S = 0.1
 QUERY_TIMEOUT_S = 2.0
@@ -26,15 +27,15 @@ NOT_READY = 503
 
 def wait_for_start(control: Path, limit_s: float) -> bool:
     """Wait until a starting agent is ready, for at most `limit_s`; return whether it accepts connections."""
-    runtime, started_s = control.parent, monotonic()
+    runtime, seen_starting_s = control.parent, monotonic()
     grace_s = BETWEEN_RUNS_S if os.path.exists(runtime / MARKER) else 0.0
-    seen_starting_s = started_s
-    while (status := _readiness(control)) in (None, NOT_READY) and monotonic() - started_s < limit_s:
+    for _ in polls(limit_s, POLL_S):
+        if (status := _readiness(control)) not in (None, NOT_READY):
+            break
         if status is not None or _is_starting(runtime):
             seen_starting_s = monotonic()
         elif monotonic() - seen_starting_s >= grace_s:
             break
-        sleep(POLL_S)
     return status is not None
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 from adapters.agent.children.handover import NAMES, find_processes
@@ -12,17 +11,13 @@ from adapters.agent.part import StartError
 from adapters.shared.dns.sockets import host_port_text, open_sockets, socket_names
 from adapters.shared.options.dns import ServerOptions
 
-FREE_TRIES, FREE_WAIT_S = 10, 0.2
-"""The number of attempts to bind the listen address at startup, and the delay between them. The DNS server of a version
-0.1.0 that has just been stopped may still hold the address."""
-
 
 class DnsServerError(StartError):
     """The DNS server cannot listen on `--dns-listen-address`; the message gives the reason."""
 
 
 def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) -> None:
-    """Check that the DNS server can listen on the address that the user gave. Blocks for up to two seconds.
+    """Check that the DNS server can listen on the address that the user gave.
 
     Without such an address nothing is checked: the DNS server finds its addresses later, when they exist. The name
     server of an earlier agent in `runtime` may use the address, because the new one inherits its sockets.
@@ -31,20 +26,13 @@ def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) ->
     """
     if not options.host:
         return
-    for count in range(FREE_TRIES):
-        try:
-            for sock in open_sockets((options.host, options.port)):
-                sock.close()
-        except OSError as error:
-            where = host_port_text((options.host, options.port))
-            if _is_held_by_previous_server(options, runtime, host):
-                return
-            if count + 1 == FREE_TRIES:
-                reason = os.strerror(error.errno or 0)
-                raise DnsServerError(f"Unable to start dns server: listen {where}: {reason}") from error
-            time.sleep(FREE_WAIT_S)
-        else:
-            return
+    try:
+        for sock in open_sockets((options.host, options.port)):
+            sock.close()
+    except OSError as error:
+        if not _is_held_by_previous_server(options, runtime, host):
+            where, reason = host_port_text((options.host, options.port)), os.strerror(error.errno or 0)
+            raise DnsServerError(f"Unable to start dns server: listen {where}: {reason}") from error
 
 
 def _is_held_by_previous_server(options: ServerOptions, runtime: Path, host: HostAddresses) -> bool:

@@ -11,7 +11,6 @@ import contextlib
 import json
 import os
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,6 +27,7 @@ from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
 from adapters.shared.options.settings import Settings, launch_arguments
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
+from adapters.shared.polling import polls
 from core.defaults import COMPOSE_DIRECTORY, DOCKER_ADDRESS, PROXY_SOCKET
 from core.version import VERSION
 
@@ -318,10 +318,11 @@ def _stop_agent(agent_container: AgentContainer) -> None:
         if not error.status:
             raise
         return
-    deadline, is_stopping = time.monotonic() + STOP_TIMEOUT_S, False
-    while time.monotonic() < deadline and _state(agent_container) == "running":
+    is_stopping = False
+    for _ in polls(STOP_TIMEOUT_S, POLL_S):
+        if _state(agent_container) != "running":
+            return
         is_stopping = is_stopping or _request_stop()
-        time.sleep(POLL_S)
 
 
 def _request_stop() -> bool:
@@ -356,15 +357,14 @@ def _remove(agent_container: AgentContainer, runtime: Path) -> None:
 
 def _retry(request: Callable[[], object]) -> None:
     """Retry a request while Docker returns transient errors. Raises: Missing, DockerError."""
-    deadline = time.monotonic() + STOP_TIMEOUT_S
-    while True:
+    for _ in polls(STOP_TIMEOUT_S, POLL_S):
         try:
             request()
             return
         except DockerError as error:
-            if error.status not in PASSING or time.monotonic() > deadline:
+            if error.status not in PASSING:
                 raise
-        time.sleep(POLL_S)
+    request()
 
 
 def _create(agent_container: AgentContainer, body: Mapping[str, Any]) -> str:
@@ -396,8 +396,8 @@ def _no_image(agent_container: AgentContainer, name: str) -> str:
 
 def _wait_until_ready(docker: str, container: str, ready: Path) -> None:
     """Wait until the agent reports that it is ready. Raises: LaunchError with its error, DockerError."""
-    deadline, progress = time.monotonic() + READY_TIMEOUT_S, Progress(lambda: _log(docker, container, lines=1))
-    while time.monotonic() < deadline:
+    progress = Progress(lambda: _log(docker, container, lines=1))
+    for _ in polls(READY_TIMEOUT_S, POLL_S):
         progress.report_if_slow()
         # The state is read before the message: if the container has ended by then, its message is complete.
         state = send_request(docker, "GET", f"/containers/{container}/json")["State"]
@@ -411,7 +411,6 @@ def _wait_until_ready(docker: str, container: str, ready: Path) -> None:
                 "The weave container has died. Consult the container logs for further details: "
                 f"{state['Error'] or _log(docker, container)}"
             )
-        time.sleep(POLL_S)
     raise LaunchError(f"the agent was not ready within {READY_TIMEOUT_S:.0f} seconds: {_log(docker, container)}")
 
 

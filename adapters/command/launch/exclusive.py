@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import fcntl
 import os
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from adapters.shared import systemd_unit
 from adapters.shared.command_line import Failure, print_stderr, protect_files
+from adapters.shared.polling import polls
 
 LOCK = "launch.lock"
 WAIT_S = 120.0
@@ -50,14 +50,12 @@ def _open(runtime: Path) -> int | None:
 
 
 def _acquire(fd: int) -> None:
-    deadline_s, message = time.monotonic() + WAIT_S, f"weave: waiting for {OTHER} to finish ..."
-    while time.monotonic() < deadline_s:
+    for number in polls(WAIT_S, POLL_S):
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            print_stderr(message)
-            message = ""
-            time.sleep(POLL_S)
+            if number == 0:
+                print_stderr(f"weave: waiting for {OTHER} to finish ...")
         else:
             return
     raise Failure(f"{OTHER} is still running after {WAIT_S:.0f} s; nothing was changed, so try again later")

@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, print_stderr
+from adapters.shared.polling import polls
 from adapters.tools.compose import agent
 from adapters.tools.compose.dependencies import Needs, blocked_by, has_completed, is_up_to_date, with_dependencies
 from adapters.tools.compose.engine import Compose, Daemon
@@ -89,8 +90,8 @@ class Starter:
 
 def await_services(daemon: Daemon, project: Project, services: Sequence[str], timeout_s: int) -> None:
     """Return once all services are ready or completed at the same time. Raises: Failure."""
-    deadline_s, shown = time.monotonic() + timeout_s, ""
-    while True:
+    shown = ""
+    for _ in polls(timeout_s, POLL_S):
         containers, now = daemon.containers(project.name), datetime.now(UTC)
         verdicts = {name: verdict_of(project, name, containers, now) for name in services}
         failed = [name for name in services if verdicts[name].progress is Progress.FAILED]
@@ -102,9 +103,7 @@ def await_services(daemon: Daemon, project: Project, services: Sequence[str], ti
         advice = f"Nothing was rolled back; see 'docker compose logs {' '.join(unready)}'"
         if failed:
             raise Failure(f"{text}. {advice}")
-        if time.monotonic() >= deadline_s:
-            raise Failure(f"not ready after {timeout_s} s: {text}. {advice}")
         if text != shown:
             print_stderr(f"waiting: {text}")
         shown = text
-        time.sleep(POLL_S)
+    raise Failure(f"not ready after {timeout_s} s: {text}. {advice}")

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import time
-
 from adapters.shared.command_line import Failure
+from adapters.shared.polling import polls
 from adapters.tools.compose import agent, env_update
 from adapters.tools.compose.engine import Compose, Daemon
 from adapters.tools.compose.files import ENV, ProjectFiles, enter_project_directory
@@ -38,13 +37,12 @@ class Workspace:
 
     def plan_up(self, request: Request) -> tuple[Plan, Situation]:
         """Plan a placement for the current state. After `down --volumes`, the agent may still lack the event."""
-        deadline_s = time.monotonic() + VERDICT_S
-        while True:
+        for _ in polls(VERDICT_S, POLL_S):
             situation = self._surveyor.situation(agent.hosts())
             plan = plan_up(self.project, situation, request)
-            if not plan.awaits_agent or time.monotonic() >= deadline_s:
-                return plan, situation
-            time.sleep(POLL_S)
+            if not plan.awaits_agent:
+                break
+        return plan, situation
 
     def plan_undo(self, request: Request) -> tuple[Plan, Situation]:
         """Plan the return to Docker's own networks."""

@@ -10,10 +10,10 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from adapters.shared.polling import polls
 from adapters.tools.lab import kernel
 from adapters.tools.lab.file import LabError
 from adapters.tools.lab.kernel import Namespace
@@ -148,14 +148,13 @@ def boot(host: Namespace) -> None:
 
 def wait_until_ready(host: Namespace) -> None:
     """Wait until the host's daemon responds. Raises: LabError with the end of its log."""
-    deadline = time.monotonic() + START_TIMEOUT_S
     probe = (*enter(host), "timeout", str(START_TIMEOUT_S), "docker", "version")
-    while subprocess.run(probe, capture_output=True, env=environment(os.environ), check=False).returncode:
+    for _ in polls(START_TIMEOUT_S, POLL_S):
+        if subprocess.run(probe, capture_output=True, env=environment(os.environ), check=False).returncode == 0:
+            return
         if EXITED in _log(host):
             raise _start_error(host, "the daemon has exited")
-        if time.monotonic() > deadline:
-            raise _start_error(host, f"the daemon did not respond within {START_TIMEOUT_S:.0f} s")
-        time.sleep(POLL_S)
+    raise _start_error(host, f"the daemon did not respond within {START_TIMEOUT_S:.0f} s")
 
 
 def enter(target: Namespace) -> tuple[str, ...]:

@@ -16,6 +16,7 @@ from adapters.shared.agent_process import running_pid
 from adapters.shared.command_line import COMMAND, sanitize_for_terminal
 from adapters.shared.docker.client import Missing
 from adapters.shared.docker.container import DockerContainer
+from adapters.shared.polling import polls
 from adapters.shared.weave_net.programs import run
 
 WEAVE = (sys.executable, "-P", "-m", COMMAND)
@@ -69,13 +70,13 @@ def is_agent_running() -> bool:
 
 def wait_until_empty(obstacle: Callable[[], str], timeout_s: float) -> str:
     """Poll until `obstacle` returns an empty text, and print it now and then; return it if the time runs out."""
-    start_s = time.monotonic()
-    progress_s = start_s + PROGRESS_EVERY_S
-    while (text := obstacle()) and time.monotonic() < start_s + timeout_s:
+    progress_s = time.monotonic() + PROGRESS_EVERY_S
+    for _ in polls(timeout_s, POLL_S):
+        if not (text := obstacle()):
+            break
         if time.monotonic() > progress_s:
             progress_s += PROGRESS_EVERY_S
             log(f"still waiting: {text}")
-        time.sleep(POLL_S)
     return text
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from adapters.command import export_summary
 from adapters.command.export_summary import summarise_export
+from adapters.shared import polling
 from tests.unit.adapters.command.fake_servers import FakeHost, Refusal
 
 ROUTE = "GET /services/web/reach"
@@ -23,7 +24,7 @@ def host(fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> FakeHost:
 def test_only_the_settled_notes_are_printed_and_none_twice(
     host: FakeHost, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(export_summary.time, "sleep", lambda _: host.agent.responses.update({ROUTE: SETTLED}))
+    monkeypatch.setattr(polling.time, "sleep", lambda _: host.agent.responses.update({ROUTE: SETTLED}))
     summarise_export("web", "a caveat\n")
     assert capsys.readouterr() == ("", "open at:\n  vps\nnote: a policy denies\n")
 

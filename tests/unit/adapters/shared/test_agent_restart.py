@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import subprocess
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import UnixStreamServer
+from types import SimpleNamespace
 
 import pytest
 
-from adapters.shared import agent_client, agent_restart, systemd_unit
+from adapters.shared import agent_client, agent_restart, polling, systemd_unit
 from adapters.shared.agent_client import NotRunning, send_request
 from adapters.shared.agent_process import MARKER, write_pid
 
@@ -48,7 +50,7 @@ def control(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, serve: Serve) -> Pa
         if len(pauses) == 2:
             serve(path, lambda _: (200, "ready") if len(pauses) > 3 else (503, "not ready yet"))
 
-    monkeypatch.setattr(agent_restart, "sleep", pause)
+    monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=time.monotonic, sleep=pause))
     monkeypatch.setattr(agent_restart, "BETWEEN_RUNS_S", 0.0)
     return path
 

@@ -269,8 +269,7 @@ def test_address_held_by_the_previous_agents_dns_server_is_not_a_conflict(tmp_pa
     asyncio.run(check_address_while_serving(tmp_path))
 
 
-def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("adapters.agent.dns.address_check.FREE_WAIT_S", 0.001)
+def test_explicit_listen_address_that_is_in_use_is_an_error(tmp_path: Path) -> None:
     options = free_options()
     check_address(options, tmp_path, host_addresses)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as holder:

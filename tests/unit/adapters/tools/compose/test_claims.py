@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from adapters.command import data_claims
+from adapters.shared import polling
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.storage import HostPath, PathKind, Volume
 from adapters.tools.compose import agent
@@ -145,7 +147,8 @@ def test_the_list_has_the_claims_that_no_container_implies() -> None:
 
 def test_the_command_waits_for_a_host_that_has_not_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
     answers = iter([False, False, True])
-    monkeypatch.setattr(agent.time, "sleep", lambda _seconds: None)
+    pauses: list[float] = []
+    monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
     monkeypatch.setattr(agent, "fetch_hosts", list)
     monkeypatch.setattr(agent, "fetch_claims", lambda: data_claims.Claims([], next(answers, False)))
     assert agent.hosts() == []
