@@ -1,7 +1,7 @@
 """Parses a command's arguments by the options that `table.py` declares for it.
 
 Options may stand anywhere, and a value follows its option or an equals sign. Every error names the command and the
-mistake. argparse would do the same, but importing it takes longer than most commands do.
+mistake. An adapter from that table to argparse would be nearly as long, and argparse refuses a value such as `-v`.
 """
 
 from __future__ import annotations

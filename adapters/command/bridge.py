@@ -13,6 +13,7 @@ from pathlib import Path
 from adapters.command.arguments import Arguments
 from adapters.command.common import request_or_fail
 from adapters.shared.command_line import Failure, is_terminal, warn
+from adapters.shared.host_network import ipv4_of, mtu_of
 from core.defaults import BRIDGE, DOCKER_BRIDGE
 from core.health.guest_mtu import guest_mtu_finding
 
@@ -24,8 +25,6 @@ NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"
 def docker_bridge_ip(args: list[str]) -> str:
     """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: UsageError, Failure."""
     Arguments("docker-bridge-ip", args).expect()
-    from adapters.shared.host_network import ipv4_of
-
     name = docker_bridge(os.environ)
     address = ipv4_of(name)
     if not address:
@@ -52,8 +51,6 @@ def type_of(devices: str) -> str:
 def attach_bridge(args: list[str]) -> str:
     """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: UsageError, Failure."""
     named = Arguments("attach-bridge", args).expect(optional=1)
-    from adapters.shared.host_network import mtu_of
-
     other = named[0] if named else docker_bridge(os.environ)
     request_or_fail("POST", "/attach-bridge", [("bridge", other)])
     bridge = json.loads(request_or_fail("GET", "/report"))["Router"]["Interface"].split()[0]

@@ -1,6 +1,6 @@
 """Helpers shared by the commands: requests to the agent, container lookup and argument checks.
 
-A command must finish within 60 ms, so slow modules are imported only where they are needed.
+A command must finish within 100 ms, so asyncio, aiohttp and the code of other commands are imported only where needed.
 """
 
 from __future__ import annotations
@@ -8,14 +8,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from pathlib import Path
 
 from adapters.shared.agent_client import OUTCOME_UNKNOWN, AgentError, query, send_request
 from adapters.shared.command_line import Failure, print_stderr
 from core.defaults import CONTROL_SOCKET, ENDPOINT, RUNTIME_DIRECTORY
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 ADDRESS = r"(ip:|net:)?(\d{1,3}(\.\d{1,3}){3}/\d{1,2}|[0-9a-fA-F:]*:[0-9a-fA-F:.]*/\d{1,3})"
 """Matches an address or a subnet in CIDR notation."""
@@ -99,15 +96,11 @@ def request_best_effort(method: str, path: str) -> None:
 
 def runtime_directory() -> Path:
     """Return the agent's runtime directory."""
-    from pathlib import Path
-
     return Path(_runtime_directory())
 
 
 def control_socket() -> Path:
     """Return the agent's control socket, or the second one if WEAVE_HTTP_ADDR is a path."""
-    from pathlib import Path
-
     return Path(_control_socket())
 
 

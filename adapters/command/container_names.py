@@ -8,6 +8,7 @@ Every command imports this module at startup, so slow imports are deferred until
 
 from __future__ import annotations
 
+import json
 import re
 
 from adapters.command.common import control_socket
@@ -42,8 +43,6 @@ def container_names() -> dict[str, str]:
 
 def workload_names() -> dict[str, str]:
     """Return the `namespace/name` of all Kubernetes pods, by container ID."""
-    import json
-
     try:
         workloads = json.loads(query(control_socket(), "/workloads", timeout_s=TIMEOUT_S))
     except (AgentError, ValueError):
@@ -62,8 +61,6 @@ def _names_in_docker() -> dict[str, str]:
 
 
 def _names_in_dns() -> dict[str, str]:
-    import json
-
     try:
         entries = json.loads(query(control_socket(), "/name", timeout_s=TIMEOUT_S))
         pairs = ((str(entry["ContainerID"]), str(entry["Hostname"]).partition(".")[0]) for entry in reversed(entries))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
+import json
 import shlex
 import sys
 from itertools import takewhile
@@ -148,7 +149,6 @@ def _wait_for(name: str, route: str, options: tuple[str, ...], timeout_s: float)
 
 def _project_hint(name: str, route: str) -> str:
     """Suggest `--project` for the Compose projects in which a name resolves; empty if there are none."""
-    import json
 
     def get(path: str) -> str:
         return query(control_socket(), path, timeout_s=ANSWER_S)

@@ -34,7 +34,7 @@ from adapters.shared.command_line import (
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
-from core.defaults import PROXY_SOCKET
+from core.defaults import PROXY_SOCKET, SHORT_ID_SIZE
 
 PROXY_IN_USE = """\
 WARNING: It appears that your environment is configured to use the Weave Docker API proxy.
@@ -280,7 +280,6 @@ def _warn_of_attached(options: list[str]) -> None:
     """Warn about containers on the plugin's networks, which Docker cannot manage without the plugin."""
     from adapters.command.docker_queries import containers_by_network
     from adapters.shared.options.docker_plugin import PluginOptions
-    from core.defaults import SHORT_ID_SIZE
 
     try:
         plugin = settings_of(options).of(PluginOptions)
@@ -315,7 +314,7 @@ def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
     from adapters.command.launch import token
     from adapters.shared import password
 
-    # The unit's agent must still start with a defaults file that an earlier version accepted. It raises an alarm.
+    # The unit's agent must still start with a faulty defaults file that it has run with so far. It raises an alarm.
     is_strict = verb != "agent" or not systemd_unit.is_inside()
     with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "agent", "set-password")
     args = token.expanded(

@@ -23,21 +23,18 @@ _HOST_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "ADMITTED BY": admitted_by,
     "KIND": kind_of,
 }
-"""An agent of an earlier version lacks the fields that are read with `get`."""
 _CONTAINER_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "CONTAINER": lambda container: container["Name"],
     "HOST": lambda container: container["Host"],
-    "NETWORKS": lambda container: ", ".join(container.get("Networks", ())),
+    "NETWORKS": lambda container: ", ".join(container["Networks"]),
     "ADDRESSES": lambda container: " ".join(container["Addresses"]),
     "DNS NAMES": lambda container: " ".join(_dns_names(container)),
-    "STATE": lambda container: container.get("State", ""),
+    "STATE": lambda container: container["State"],
 }
 _PROJECT_COLUMNS: Mapping[str, Callable[[Item], str]] = {
     "PROJECT": lambda service: service["Project"],
     "SERVICE": lambda service: service["Service"],
-    "REPLICAS": lambda service: (
-        "completed" if service.get("Completed") else f"{service['Ready']}/{service['Total']} ready"
-    ),
+    "REPLICAS": lambda service: "completed" if service["Completed"] else f"{service['Ready']}/{service['Total']} ready",
     "HOSTS": lambda service: ", ".join(service["Hosts"]),
     "NETWORKS": lambda service: ", ".join(service["Networks"]),
 }
@@ -78,10 +75,10 @@ def tables(hosts: Sequence[Item], services: Sequence[Item]) -> list[str]:
 
 
 def _placement_notes(service: Item) -> str:
-    hosts = {"missing": service.get("MissingOn"), "misplaced": service.get("MisplacedOn")}
+    hosts = {"missing": service["MissingOn"], "misplaced": service["MisplacedOn"]}
     notes = "; ".join(f"{what} on {', '.join(names)}" for what, names in hosts.items() if names)
     # The count of replicas already shows that none is ready.
-    return notes or (service.get("Failure", "") if service["Ready"] else "")
+    return notes or (service["Failure"] if service["Ready"] else "")
 
 
 def _dns_names(container: Item) -> Iterable[str]:
@@ -100,8 +97,8 @@ def _table(columns: Mapping[str, Callable[[Item], str]], items: Sequence[Item]) 
 
 
 def _quality(host: Item) -> LinkQuality:
-    round_trip_ms = host.get("RoundTripMS")
-    return LinkQuality(None if round_trip_ms is None else round(1000 * round_trip_ms), host.get("Loss"))
+    round_trip_ms = host["RoundTripMS"]
+    return LinkQuality(None if round_trip_ms is None else round(1000 * round_trip_ms), host["Loss"])
 
 
 def _notes(host: Item) -> Iterator[str]:

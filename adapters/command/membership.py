@@ -30,7 +30,7 @@ def revoke(args: list[str]) -> str:
     parsed.refuse_empty()
     parsed.refuse_with(ACKNOWLEDGE, KEEP_INVITATION, FORCE)
     if parsed.has(ACKNOWLEDGE):
-        # This has its own route, because an older agent would ignore a parameter, and revoke the host.
+        # This has its own route, so that it can never revoke the host.
         return request_or_fail("POST", "/revocations/acknowledgements", [("host", name)])
     form = [("host", name), ("keep-invitation", str(parsed.has(KEEP_INVITATION)).lower())]
     return request_or_fail("POST", "/revocations", [*form, ("force", "true")] if parsed.has(FORCE) else form)

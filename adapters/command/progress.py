@@ -5,15 +5,12 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from adapters.command.common import control_socket
 from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError
+from adapters.shared.agent_queries import Waiting, fetch_waiting
 from adapters.shared.command_line import sanitize_for_terminal
-
-if TYPE_CHECKING:
-    from adapters.shared.agent_queries import Waiting
 
 REPORT_AFTER_S = 4.0
 """The agent rejects a request that can never succeed after three seconds."""
@@ -21,8 +18,6 @@ OTHERWISE = "the agent is busy; see 'weave status'"
 
 
 def _query_agent() -> Waiting:
-    from adapters.shared.agent_queries import fetch_waiting
-
     return fetch_waiting(control_socket())
 
 

@@ -6,6 +6,7 @@ print. Human-readable output shows container names instead of IDs.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from typing import Any
 
@@ -21,14 +22,15 @@ from adapters.command.common import (
 from adapters.command.container_names import SHORT_SIZE, container_names, with_names
 from adapters.shared.agent_client import AgentError, RouteNotFound, fetch_version
 from adapters.shared.command_line import Failure, is_terminal
+from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.http_message import quoted
+from core.defaults import SHORT_ID_SIZE
+from core.version import VERSION
 
 
 def version(args: list[str]) -> str:
     """Return the version of this command, and of the agent if it responds. Raises: UsageError."""
     Arguments("version", args).expect()
-    from core.version import VERSION
-
     try:
         agent = fetch_version(control_socket())
     except AgentError:
@@ -85,8 +87,6 @@ def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
     Requested containers are shown under the name that was passed. Raises: UsageError, Failure.
     """
     from adapters.command.ps_lines import ps_lines, with_containers
-    from adapters.shared.container_ids import DOCKER_ID
-    from core.defaults import SHORT_ID_SIZE
 
     text = with_containers(request_or_fail("GET", "/ps"), docker_endpoints)
     pods = _pods_in(text, args)
@@ -101,8 +101,6 @@ def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
 
 def _pods_in(text: str, args: list[str]) -> dict[str, str]:
     """Return the names of the pods in the output of `/ps`. The agent is queried only if there may be any."""
-    from adapters.shared.container_ids import DOCKER_ID
-
     local_ids = {line.partition(" ")[0]: None for line in text.splitlines()}
     if not any(DOCKER_ID.fullmatch(container) for container in local_ids) and not any("/" in arg for arg in args):
         return {}
@@ -132,8 +130,6 @@ def _status_json(part: str) -> str:
     """Return the whole report, or the section that belongs to one part of the status. Raises: UsageError, Failure."""
     if part and part not in _PARTS:
         raise _unknown_part(part)
-    import json
-
     report = json.loads(request_or_fail("GET", "/report"))
     return json.dumps(_PARTS[part](report) if part else report, indent=4) + "\n"
 
@@ -169,8 +165,6 @@ def _ps(args: list[str]) -> str:
     parsed = Arguments("ps", args)
     if not parsed.has("--json"):
         return ps(parsed.operands)
-    import json
-
     lines, names = _attached(parsed.operands)
     fields = (line.split() for line in lines if not line.startswith("#"))
     entries = [

@@ -131,7 +131,7 @@ class Networks:
         self._save_if_possible()
 
     def set_descriptions(self, networks: Sequence[Mapping[str, Any]]) -> None:
-        """Store what Docker reports about all networks. An earlier version may have dropped it from the state file."""
+        """Store what Docker reports about all networks. The state file may lack it."""
         self._reserved = OrderedSet(address for network in networks for address in reserved_addresses(network))
         # Only this reveals the creation of a network that has another network driver.
         for config in (config for network in networks for config in _ipam_configs(network)):

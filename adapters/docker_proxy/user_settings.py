@@ -109,7 +109,7 @@ def _recorded(label: object) -> dict[str, list[Any]]:
 
 
 def _unrecorded(host: JsonEdit, hostname: object, domain: str) -> dict[str, list[Any]]:
-    """Infer the changes made by versions up to 0.4.0, which wrote no label and appended their DNS server."""
+    """Infer our changes to a container without the label, which releases up to 0.4.0 have created."""
     changes: dict[str, list[Any]] = {}
     if hostname:
         changes |= {"Hostname": ["", hostname], "Domainname": ["", domain.removesuffix(".")]}

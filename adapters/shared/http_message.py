@@ -4,14 +4,14 @@ A message head (start line and header fields) is kept byte for byte; only the fi
 interpreted. A head with ambiguous framing, which would allow request smuggling, is rejected and never repaired. Bodies
 are neither modified nor buffered: `Body` tracks the bytes as they stream through, to find the end of the message.
 
-Our own requests, which `http_client.py` sends, use HTTP/1.0, so the response ends when the connection closes. Every CLI
-command imports this module, so it avoids slow imports.
+Our own requests, which `http_client.py` sends, use HTTP/1.0, so the response ends when the connection closes.
 """
 
 from __future__ import annotations
 
 import re
 from typing import NamedTuple
+from urllib.parse import quote
 
 ANSWER_SIZE_MAX = 64 * 1024 * 1024
 """The maximum response size in bytes: enough for Docker's list of tens of thousands of containers with their labels."""
@@ -22,10 +22,8 @@ BAD = 300
 NOT_FOUND = 404
 WITH_BODY = ("POST", "PUT", "PATCH")
 """Methods whose requests have a body, which may be empty."""
-UNRESERVED = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-~")
-"""The bytes that never need percent-encoding. Source: RFC 3986 §2.3."""
-IN_PATHS = UNRESERVED | frozenset(b"%/:?&=+,@")
-"""The bytes that are not percent-encoded in a path and its query."""
+IN_PATHS = "%/:?&=+,@"
+"""The reserved characters that are not percent-encoded in a path and its query."""
 
 Answer = tuple[int, bytes]
 """Status and body."""
@@ -141,15 +139,15 @@ class Response(NamedTuple):
         return self.status < 200 and self.status != 101
 
 
-def quoted(text: str, safe: frozenset[int] = UNRESERVED) -> str:
-    """Percent-encode a text as UTF-8, except for the bytes in `safe`."""
-    return "".join(chr(byte) if byte in safe else f"%{byte:02X}" for byte in text.encode())
+def quoted(text: str) -> str:
+    """Percent-encode a segment of a path, or a value in a query."""
+    return quote(text, safe="")
 
 
 def head_of(method: str, path: str, size: int, kind: str, host: str = "weave") -> bytes:
     """Return the head of a request whose body has `size` bytes of the media type `kind`."""
     if not path.isascii() or not path.isprintable() or " " in path:
-        path = quoted(path, IN_PATHS)
+        path = quote(path, IN_PATHS)
     fields = [f"{method} {path} HTTP/1.0", f"Host: {host}"]
     if kind:
         fields.append(f"Content-Type: {kind}")

@@ -46,7 +46,7 @@ SALT = b"weavenet control"
 NEWLINE_MARKER = b"\n"
 """Appended to the key of a password with a trailing newline, so that the agent can report this cause."""
 NEWLINES = {"\r\n": "CRLF", "\n": "LF", "\r": "CR, the carriage return of a file from Windows"}
-"""A trailing newline is part of the password. Stripping it would lock out hosts of older versions that keep it."""
+"""A trailing newline is part of the password. Stripping it would change the key of existing networks."""
 PR_SET_DUMPABLE = 4
 RELAUNCH = "stop and launch again with the password and --resume"
 

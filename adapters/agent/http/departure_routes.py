@@ -1,6 +1,6 @@
 """The HTTP routes that preview `weave rmpeer` and `weave reset`.
 
-They are routes of their own, because an older agent would ignore a new parameter of `/peer`, and carry the command out.
+They are routes of their own, so that a preview can never be taken for the command itself.
 """
 
 from __future__ import annotations

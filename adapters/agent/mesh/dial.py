@@ -1,7 +1,7 @@
 """Opens a TCP connection to a host name or address, using whichever of its addresses connects first.
 
 This follows RFC 8305 ("Happy Eyeballs"), except that IPv4 is tried first and each address gets a longer head start.
-IPv4 is preferred because its header is smaller, and because weavenet 0.1.0 sends VXLAN only over IPv4.
+IPv4 is preferred because its header is smaller.
 
 The route chooses the source address. If it differs from `--host`, each address is tried once more from `--host`, after
 all others: in a routed network, only that may be reachable, and peers may admit no other.

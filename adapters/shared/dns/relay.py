@@ -90,7 +90,7 @@ def client_of(values: Mapping[str, Any]) -> RelayClient:  # JSON or MessagePack
             str(name): tuple(str(ipaddress.ip_address(address)) for address in addresses)
             for name, addresses in values["private_names"].items()
         },
-        # An earlier version has not saved these.
+        # A saved file may lack these.
         tuple(map(str, values.get("networks", ()))),
         bool(values.get("is_only_on_named")),
     )

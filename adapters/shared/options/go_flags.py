@@ -8,6 +8,7 @@ an alternative, unless they turn the feature off. This module uses only the stan
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from difflib import get_close_matches
 from itertools import islice
 from typing import NamedTuple
 
@@ -160,8 +161,6 @@ def for_argparse(arguments: LaunchArguments, flags: Collection[str]) -> list[str
 
 def closest(arg: str, known: Collection[str]) -> str:
     """Return the known option that is most similar to a wrong one; empty if none is similar."""
-    from difflib import get_close_matches
-
     return next(iter(get_close_matches(arg, sorted(known), 1, SIMILAR)), "")
 
 

@@ -14,8 +14,8 @@ from adapters.agent.__main__ import VERBS as AGENT_VERBS
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 ROOT = Path(__file__).parents[4]
-LARGE = {"asyncio", "dataclasses", "inspect", "json", "pathlib", "ssl", "subprocess", "urllib"}
-"""Standard library modules that take milliseconds to import, and that other modules tend to pull in."""
+SLOW = {"aiohttp", "asyncio", "core.replica", "nacl", "pyroute2", "yaml"}
+"""Each takes a large part of the 100 ms that a command has."""
 PROGRAM = """
 import os, sys
 before = set(sys.modules)
@@ -29,18 +29,16 @@ sys.exit(status)
 
 
 @pytest.mark.parametrize(
-    ("argv", "response", "command_modules"),
+    ("argv", "response"),
     [
-        (("status",), "Version: 0.6.0", ("arguments", "status")),
-        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("arguments", "status")),
-        (("attach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
-        (("detach", "/run/netns/there"), "10.32.0.1/12", ("arguments", "attach", "progress")),
-        (("expose",), "10.32.0.1/12", ("arguments", "attach", "progress")),
+        (("status",), "Version: 0.6.0"),
+        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)"),
+        (("attach", "/run/netns/there"), "10.32.0.1/12"),
+        (("detach", "/run/netns/there"), "10.32.0.1/12"),
+        (("expose",), "10.32.0.1/12"),
     ],
 )
-def test_query_commands_import_only_the_allowed_modules(
-    tmp_path: Path, argv: tuple[str, ...], response: str, command_modules: tuple[str, ...]
-) -> None:
+def test_query_commands_import_no_slow_module(tmp_path: Path, argv: tuple[str, ...], response: str) -> None:
     (tmp_path / "there").touch()
     args = [arg.replace("/run/netns", str(tmp_path)) for arg in argv]
 
@@ -64,14 +62,7 @@ def test_query_commands_import_only_the_allowed_modules(
     assert result.returncode == 0, result.stderr
     *printed, loaded = result.stdout.splitlines()
     assert response.partition("/")[0] in printed
-    assert not LARGE & set(loaded.split())
-    project_modules = {name for name in loaded.split() if name.startswith(("adapters.", "core.", "datapath."))}
-    shared = {f"shared.{name}" for name in ("agent_client", "command_line", "http_client", "http_message")}
-    cli_modules = {f"command.{name}" for name in ("cli", "table", "common", "container_names", *command_modules)}
-    packages = {"command", "shared"}
-    subjects = ("device_names", "dns", "docker", "ip_range", "ipsec_rekey", "mtu", "paths", "ports")
-    defaults = {"core.defaults", *(f"core.defaults.{name}" for name in subjects)}
-    assert project_modules == {*defaults, *(f"adapters.{name}" for name in shared | cli_modules | packages)}
+    assert not SLOW & set(loaded.split())
 
 
 def test_subcommands_that_only_inspect_or_clean_up_do_not_import_the_agent() -> None:

@@ -29,6 +29,7 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     listed = []
     for number in range(COUNT):
         web = {"ID": "c", "Name": f"web{number}", "Addresses": [f"fd00::{number}/64"], "DNSNames": []}
+        web |= {"State": "ready", "Networks": []}
         listed.append(local_host | {"NickName": f"host{number}", "State": "connected", "Containers": [web]})
     listed[-1]["State"] = "not connected"
     failed = ConnectionStatus("10.0.0.7:6783", True, "failed", None, "", "i/o timeout", (), None)
