@@ -40,6 +40,7 @@ LONG = (
     "tests/docker/versions/test_compose_up_data.py",
     "tests/docker/versions/test_compose_up_transfer.py",
     "tests/docker/versions/test_compose_up_updates.py",
+    "tests/packaging/test_upgrade_from_release.py",
     "tests/chaos/test_fixed_seeds.py",
     "tests/plain_switch/test_stories.py",
     "tests/docker/test_attach.py",
