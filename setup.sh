@@ -101,11 +101,14 @@ for entry in $wanted; do
     *) command -v "$need" >/dev/null || [ -x "/usr/sbin/$need" ] ;;
     esac || missing="$missing ${entry##*:}"
 done
-# Prefer the distribution's Python: the package runs on it, and it is faster than a default build from source.
-python=/usr/bin/python3
-$python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
-# Only root can install its venv module.
-[ "$(id -u)" = 0 ] || $python -c 'import ensurepip' 2>/dev/null || python=python3
+# Prefer the version in .python-version. Without it, use the distribution's Python, on which the packages run.
+# The real path works for every user, while a version manager's link may lead through a private home directory.
+if ! python=$("python$(cat .python-version)" -c 'import os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null); then
+    python=/usr/bin/python3
+    $python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
+    # Only root can install its venv module.
+    [ "$(id -u)" = 0 ] || $python -c 'import ensurepip' 2>/dev/null || python=python3
+fi
 [ -x "$venv/bin/python" ] || $python -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then

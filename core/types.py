@@ -148,7 +148,7 @@ def address_of(text: str) -> Address:
         ip = ipaddress.ip_address(text)
     except ValueError as error:
         raise ValueError(f"invalid IP address: {text}") from error
-    if ip.version == 6 and (ip.ipv4_mapped or ip.scope_id):
+    if isinstance(ip, ipaddress.IPv6Address) and (ip.ipv4_mapped or ip.scope_id):
         # An IPv4-mapped address should be written as IPv4, and a zone would be lost.
         raise ValueError(f"IPv4-mapped addresses and zones are not supported: {text}")
     return Address(V4_MAPPED | int(ip)) if ip.version == 4 else Address(int(ip))

@@ -80,8 +80,6 @@ def main() -> int:
 
 def build(directory: Path, architecture: Architecture) -> Path:
     """Build the package in a directory, and return its path. Raises: CalledProcessError, OSError."""
-    if sys.version_info[:2] != rootfs.PYTHON:
-        sys.exit(f"deb: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
     tree = image.BUILD / "deb"
     shutil.rmtree(tree, ignore_errors=True)
     fill(tree, rootfs.WHEELS, architecture)

@@ -12,7 +12,6 @@ import functools
 import re
 import shutil
 import subprocess
-import sys
 import tarfile
 import tomllib
 from importlib.metadata import distribution
@@ -31,8 +30,9 @@ UNIT = ROOT / "packaging" / "weave.service"
 SOURCES = ("crdt", "core", "datapath", "adapters")
 SUFFIXES = (".py", ".o", ".c", ".css", ".html", ".mjs", ".svg", "")
 """Files without a suffix are the shim and CNI binaries. The simulator is not included."""
-PYTHON = (3, 11)
-"""Debian 12's version, which the environment's extension modules and the bytecode must match."""
+PYTHON = "3.11"
+"""Debian 12's version, which the extension modules and the bytecode must match."""
+COMPILER = Path(f"/usr/bin/python{PYTHON}")
 PACKAGES = ("python3.11-minimal", "libpython3.11-stdlib", "nftables", "iptables")
 UNWANTED_PACKAGES = re.compile(
     r"dpkg|tar|libacl1|libselinux1|libpcre2.*|libzstd1|gcc-\d+-base|media-types|readline-common|libreadline8"
@@ -81,13 +81,14 @@ def debian_records(architecture: Architecture) -> list[str]:
 
 
 def python_versions() -> dict[str, str]:
-    """Return the version of every Python package that the project needs, by normalised name."""
+    """Return the version of every Python package that the project needs on Debian 12, by normalised name."""
+    environment = {"extra": "", "python_version": PYTHON, "python_full_version": f"{PYTHON}.2"}
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     versions: dict[str, str] = {}
     while needed:
         requirement = Requirement(needed.pop())
         name = canonicalize_name(requirement.name)
-        if name in versions or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
+        if name in versions or (requirement.marker and not requirement.marker.evaluate(environment)):
             continue
         installed = distribution(name)
         versions[name] = installed.version
@@ -97,8 +98,8 @@ def python_versions() -> dict[str, str]:
 
 def make_base(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with Debian's programs and the Python packages. Raises: CalledProcessError, OSError."""
-    if sys.version_info[:2] != PYTHON:
-        raise SystemExit(f"image: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
+    if not COMPILER.exists():
+        raise SystemExit(f"image: {COMPILER} is needed to compile the image's modules; build the image on Debian 12")
     _apt_install(architecture, "--download-only")
     for name, _, version in (spec.partition("=") for spec in debian_versions(architecture)):
         (package,) = (APT / architecture.name).glob(f"{name}_{version.replace(':', '%3a')}_*.deb")
@@ -113,7 +114,7 @@ def make_base(tree: Path, architecture: Architecture) -> None:
     for file, text in FILES.items():
         (tree / file).write_text(text)
     (tree / "usr/bin/weave").chmod(0o755)
-    for wheel in wheels.download(python_versions(), ".".join(map(str, PYTHON)), architecture, WHEELS):
+    for wheel in wheels.download(python_versions(), PYTHON, architecture, WHEELS):
         wheels.unpack(wheel, tree / SITE)
     libraries = [path for path in (tree / SITE).rglob("*.so*") if path.is_file()]
     subprocess.run(("llvm-strip", "--strip-unneeded", *libraries), check=True)
@@ -221,7 +222,7 @@ def _compile(directory: Path, tree: Path) -> None:
     """Precompile the sources, which shortens the agent's startup by two seconds."""
     # Use a fresh process, because the bytecode depends on which strings the compiler has interned before.
     options = ("-q", "--invalidation-mode=unchecked-hash", "-s", tree, "-p", "/")
-    subprocess.run((sys.executable, "-I", "-S", "-m", "compileall", *options, directory), check=True)
+    subprocess.run((COMPILER, "-I", "-S", "-m", "compileall", *options, directory), check=True)
 
 
 def _remove(path: Path) -> None:

@@ -38,7 +38,7 @@ PARSERS: dict[tuple[type[Action], str], Callable[[str], object]] = {
     (actions.ForgetAddress, "address"): address_of,
 }
 """The fields that hold an address."""
-ALLOWANCES_NEEDED = {actions.Reinstall: "two-rings", actions.IgnoreFsync: "lying-fsync"}
+ALLOWANCES_NEEDED: dict[type[Action], str] = {actions.Reinstall: "two-rings", actions.IgnoreFsync: "lying-fsync"}
 PLAIN_REQUESTS = (
     *(actions.Attach, actions.Detach, actions.ExitContainer, actions.LabelContainer),
     *(actions.AllocateAddresses, actions.AllocateInSubnet, actions.ClaimAddress, actions.ReleaseAddresses),

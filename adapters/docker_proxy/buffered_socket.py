@@ -116,7 +116,7 @@ async def connected(address: str) -> socket.socket:
         candidates = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
         connection = socket.socket(candidates[0][0], socket.SOCK_STREAM)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        target = (candidates[0][4][0], port)
+        target = (str(candidates[0][4][0]), port)
     connection.setblocking(False)
     try:
         await loop.sock_connect(connection, target)

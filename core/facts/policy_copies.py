@@ -97,7 +97,7 @@ def _closed_cluster_spec(spec: dict[str, Any]) -> dict[str, Any]:
 
     Without the rules that accept or pass, other policies decide.
     """
-    kept = {name: spec[name] for name in ("tier", "priority", "subject") if name in spec}
+    kept: dict[str, Any] = {name: spec[name] for name in ("tier", "priority", "subject") if name in spec}
     for direction, deny in DENY_ALL.items():
         if '"Deny"' in json.dumps(spec.get(direction)):
             kept[direction] = deny

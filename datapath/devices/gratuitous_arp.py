@@ -45,7 +45,7 @@ def announce(ifname: str, mac: str, addresses: tuple[str, ...]) -> None:
 
 def announcement(mac: bytes, ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bytes:
     """Return the broadcast frame that announces an IPv4 or IPv6 address."""
-    return gratuitous_arp(mac, ip) if ip.version == 4 else unsolicited_advertisement(mac, ip)
+    return gratuitous_arp(mac, ip) if isinstance(ip, ipaddress.IPv4Address) else unsolicited_advertisement(mac, ip)
 
 
 def gratuitous_arp(mac: bytes, ip: ipaddress.IPv4Address) -> bytes:

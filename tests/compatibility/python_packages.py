@@ -10,7 +10,6 @@ import sys
 import tomllib
 from pathlib import Path
 
-from tests.support import conda_forge
 from tests.support import download_cache as cache
 
 CHECKOUT = Path(__file__).parents[2]
@@ -40,6 +39,7 @@ TESTS = (
 )
 """The tests that best exercise the libraries and the differences between Python versions."""
 WHAT = "Python packages"
+OLDEST_PYTHON = "/usr/bin/python3.11"
 
 
 def requirements() -> tuple[str, ...]:
@@ -56,32 +56,18 @@ def oldest(requirement: str) -> str:
 
 
 def oldest_environment() -> Path:
-    """Return the interpreter of a virtual environment with the oldest versions. Raises: UnavailableError."""
-    specs = (*map(oldest, requirements()), *TEST_TOOLS)
-
-    def make(path: Path) -> None:
-        cache.run(sys.executable, "-m", "venv", path, what=WHAT)
-        _install(specs, python=path / "bin" / "python")
-
-    with cache.locked("python-oldest"):
-        return cache.made("python-oldest", cache.key_of((sys.version, *specs)), make) / "bin" / "python"
-
-
-def newest_environment(version: str) -> Path:
-    """Return the interpreter of a virtual environment with the newest versions, on a Python from conda-forge.
+    """Return the interpreter of a virtual environment with the oldest versions, on Debian 12's Python.
 
     Raises: UnavailableError.
     """
-    with_gil = f"python={version}.*=*_cp{version.replace('.', '')}"
-    python = conda_forge.programs("cpython", (with_gil,)) / "python"
-    specs = (*requirements(), *TEST_TOOLS)
+    specs = (*map(oldest, requirements()), *TEST_TOOLS)
 
     def make(path: Path) -> None:
-        cache.run(python, "-m", "venv", path, what=WHAT)
+        cache.run(OLDEST_PYTHON, "-m", "venv", "--without-pip", path, what=WHAT)
         _install(specs, python=path / "bin" / "python")
 
-    with cache.locked("python-newest"):
-        return cache.newest("python-newest", (str(python), *specs), make) / "bin" / "python"
+    with cache.locked("python-oldest"):
+        return cache.made("python-oldest", cache.key_of((OLDEST_PYTHON, *specs)), make) / "bin" / "python"
 
 
 def newest_for(version: str) -> Path:
@@ -97,7 +83,7 @@ def newest_for(version: str) -> Path:
 
 
 def _install(specs: tuple[str, ...], *options: str | Path, python: str | Path = sys.executable) -> None:
-    pip = (python, "-m", "pip", "install", "--quiet", "--only-binary=:all:")
+    pip = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--only-binary=:all:")
     try:
         cache.run(*pip, *options, *specs, what=WHAT)
     except cache.UnavailableError as error:

@@ -1,7 +1,4 @@
-"""Tests the oldest allowed libraries with the local Python, and the newest libraries with the newest supported Python.
-
-`test_newest_docker.py` covers Debian's newest Python, which may be older. All other tests use versions in between.
-"""
+"""Tests the oldest allowed libraries on the oldest supported Python. All other tests use the newest of both."""
 
 from __future__ import annotations
 
@@ -10,7 +7,6 @@ import os
 import subprocess
 from pathlib import Path
 
-import debian_package
 import pytest
 
 from tests.compatibility import python_packages
@@ -21,15 +17,13 @@ from tests.support.marks import NEEDS_PRIVILEGES
 TIMEOUT_S = 900
 
 
-@pytest.fixture(scope="module", params=["oldest", "newest"])
-def python(request: pytest.FixtureRequest) -> Path:
-    """Return the interpreter of an environment with the oldest or the newest versions."""
+@pytest.fixture(scope="module")
+def python() -> Path:
+    """Return the interpreter of an environment with the oldest versions."""
     try:
-        if request.param == "oldest":
-            return python_packages.oldest_environment()
-        return python_packages.newest_environment(debian_package.PYTHONS[-1])
+        return python_packages.oldest_environment()
     except UnavailableError as error:
-        pytest.skip(f"NOTHING IS TESTED WITH THE {request.param.upper()} VERSIONS: {error}")
+        pytest.skip(f"NOTHING IS TESTED WITH THE OLDEST VERSIONS: {error}")
 
 
 def run(python: Path, *args: str | Path, **environment: str) -> None:
