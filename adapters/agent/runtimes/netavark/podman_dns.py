@@ -29,7 +29,8 @@ def user_dns_servers(plugin_pid: int, container: str) -> list[str]:
         database = _database_of_ancestor(plugin_pid)
         if database is None:
             return []
-        with contextlib.closing(sqlite3.connect(f"{database.as_uri()}?mode=ro", BUSY_TIMEOUT_S, uri=True)) as reader:
+        uri = f"{database.as_uri()}?mode=ro"
+        with contextlib.closing(sqlite3.connect(uri, timeout=BUSY_TIMEOUT_S, uri=True)) as reader:
             (config,) = reader.execute("SELECT JSON FROM ContainerConfig WHERE ID = ?", (container,)).fetchone()
         return [str(ipaddress.ip_address(server)) for server in json.loads(config).get("dnsServer") or ()]
     except (OSError, sqlite3.Error, ValueError, TypeError, AttributeError):
