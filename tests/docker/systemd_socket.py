@@ -17,6 +17,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from adapters.shared.pidfd import pidfd_open
 from adapters.tools.lab.hosts import Lab
 
 FIRST_FD = 3
@@ -37,7 +38,7 @@ class Activated:
     def stop(self) -> None:
         """Stop the daemon as `systemctl stop docker` does, and wait for it to exit."""
         pid = int(self._pid_file.read_text())
-        fd = os.pidfd_open(pid)
+        fd = pidfd_open(pid)
         os.kill(pid, signal.SIGTERM)
         select.select([fd], [], [])
         os.close(fd)

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
 
+from adapters.shared.pidfd import pidfd_open
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 DIE_WITH_PARENT = ("setpriv", "--pdeathsig=KILL")
@@ -98,4 +99,4 @@ class Machine:
             raise AssertionError(f"{self.name} did not boot; see {log or 'standard error'}")
         self.pid = int(Path(f"/proc/{unshare.pid}/task/{unshare.pid}/children").read_text())
         """The PID of the init process, as seen from outside the machine."""
-        self._unshare, self._pidfd = unshare, os.pidfd_open(self.pid)
+        self._unshare, self._pidfd = unshare, pidfd_open(self.pid)
