@@ -117,12 +117,12 @@ def install_beside(host: DockerHost, version: str) -> str:
 
 
 def connect_to_a_lan(hosts: Sequence[DockerHost]) -> None:
-    """Give host N the address 198.18.9.N. The first host has the switch."""
-    shell(hosts[0], "ip link add lan up type bridge; ip address add 198.18.9.1/24 dev lan")
-    for number, host in enumerate(hosts[1:], 2):
+    """Give host N the address 198.18.9.N. The switch is in a namespace of its own, away from Docker's firewall."""
+    shell(hosts[0], "ip netns add switch; ip -n switch link add lan up type bridge")
+    for number, host in enumerate(hosts, 1):
         link = f"link add to{number} netns {hosts[0].pid} type veth peer name eth0 netns {host.pid}"
         subprocess.run(("ip", *link.split()), check=True)
-        hosts[0]("ip", "link", "set", f"to{number}", "up", "master", "lan")
+        shell(hosts[0], f"ip link set to{number} netns switch; ip -n switch link set to{number} up master lan")
         shell(host, f"ip address add 198.18.9.{number}/24 dev eth0; ip link set eth0 up")
 
 
