@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import socket
 import sys
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -108,6 +109,17 @@ def test_agent_that_hangs_is_not_replaced(control: Path, monkeypatch: pytest.Mon
         text = refusal(str(control), NEW)
     assert "no response within" in text
     assert ACCEPT in text
+
+
+def test_agent_that_closes_the_connection_is_not_taken_for_a_stopped_one(control: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(control))
+        listener.listen()
+        agent = threading.Thread(target=lambda: listener.accept()[0].close(), daemon=True)
+        agent.start()
+        text = refusal(str(control), NEW)
+        agent.join()
+    assert "cannot be asked what the upgrade would cut off" in text
 
 
 def test_check_understands_the_routes_of_a_real_agent(control: Path) -> None:
