@@ -6,7 +6,7 @@ import pytest
 
 from core.context import Context
 from core.facts.keys import forgotten_key, home_key, invitation_key, peer_key, separation_key
-from core.facts.types import ForgottenRecord, HomeRecord, InvitationRecord, PeerRecord, SeparationRecord, put
+from core.facts.types import ForgottenRecord, HomeRecord, InvitationRecord, PeerRecord, SeparationRecord, gone, put
 from core.mesh.connections.stored_sides import StoredSides
 from core.old_own_facts import convert_own_facts
 from core.types import PeerName
@@ -68,6 +68,12 @@ def test_hosts_that_are_still_connected_stay_together_and_are_never_converted_ag
     publish(context, ME, link_to(B))
     assert converted_sides(context) == []
     assert StoredSides(context).exists
+
+
+def test_forgotten_host_that_has_left_is_not_separated() -> None:
+    context = journal_with(FORGOTTEN)
+    publish(context, B, gone(home_key(), HomeRecord))
+    assert converted_sides(context) == []
 
 
 def test_command_that_stores_its_own_sides_is_left_alone() -> None:

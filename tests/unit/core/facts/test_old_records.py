@@ -8,10 +8,11 @@ import msgpack
 import pytest
 
 from core.containers.claim_facts import claims_in_force
-from core.facts.keys import data_key, project_key
-from core.facts.types import DataClaimRecord, ServiceRecord, parse, put
+from core.facts.keys import container_key, data_key, inventory_key, project_key
+from core.facts.old_records import containers_with_jobs
+from core.facts.types import DataClaimRecord, InventoryRecord, ServiceRecord, parse, put
 from tests.unit.core.contexts import context_of, publish
-from tests.unit.core.golden.record import GAME, MAIL, PROJECT
+from tests.unit.core.golden.record import CONTAINER, GAME, MAIL, PROJECT
 from tests.unit.core.playbook import HIGH, LOW
 
 DB_ON_HOST1 = replace(PROJECT, version="0.16.0")
@@ -45,3 +46,15 @@ def test_kind_of_a_service_is_read_from_either_field(record: ServiceRecord) -> N
     values = msgpack.unpackb(stored.body)
     plain = {name: value for name, value in values.items() if not name.endswith("_kind")} | {"kind": "export"}
     assert parse(stored.kind, stored.body) == parse(stored.kind, msgpack.packb(plain)) == record
+
+
+@pytest.mark.parametrize(
+    ("version", "state", "has_succeeded"),
+    [("0.9.0", "stopped", True), ("0.9.0", "ready", False), ("0.10.0", "stopped", False)],
+)
+def test_only_a_stopped_container_from_before_jobs_may_have_succeeded(
+    version: str, state: str, has_succeeded: bool
+) -> None:
+    context, record = context_of(), replace(CONTAINER, state=state, has_succeeded=False)
+    publish(context, HIGH, put(inventory_key(), InventoryRecord(version)), put(container_key("c0ffee"), record))
+    assert [it.has_succeeded for _, it in containers_with_jobs(context.facts, HIGH)] == [has_succeeded]

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from adapters.shared import saved_config
 from adapters.shared.agent_process import write_options
 from adapters.shared.journal_query import JOURNAL_FILE
+from adapters.shared.launch import missing_config
 from adapters.shared.launch.gather import data_directories
 from adapters.shared.launch.inputs import Stored
 from adapters.shared.saved_config import Encryption
@@ -53,3 +56,12 @@ def test_firewall_table_shows_that_the_journal_of_version_0_6_0_was_encrypted(
     if has_journal:
         (tmp_path / "last" / JOURNAL_FILE).touch()
     assert data_directories([], env, has_unit=False)[0].config.encryption is expected
+
+
+def test_firewall_table_does_not_override_a_saved_configuration(
+    env: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(missing_config, "_has_overlay_firewall", lambda: True)
+    (tmp_path / "last" / JOURNAL_FILE).touch()
+    saved_config.update(tmp_path / "last", lambda config: replace(config, has_new_peers=True))
+    assert data_directories([], env, has_unit=False)[0].config.encryption is Encryption.OPTIONAL
