@@ -54,6 +54,13 @@ def test_invalid_utf_8_oversized_files_and_directories_are_refused(path: Path) -
         read_text(path.parent, 100)
 
 
+def test_file_may_be_as_large_as_the_limit(path: Path) -> None:
+    path.write_text("12345")
+    assert read_text(path, 5) == "12345"
+    with pytest.raises(FileError, match="more than 4 bytes"):
+        read_text(path, 4)
+
+
 @pytest.mark.parametrize("text", [DEEP, '{"Port": 1e999}', "[NaN]", "[-Infinity]", "9" * 10_000, "{", ""])
 def test_malformed_or_pathological_json_is_refused(path: Path, text: str) -> None:
     with pytest.raises(FileError, match="not JSON: "):
