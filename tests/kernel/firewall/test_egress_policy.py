@@ -26,6 +26,14 @@ def test_routing_rule_is_installed_once_and_removed() -> None:
     assert not [rule for rule in (*show("ip rule"), *show("ip -6 rule")) if rule["priority"] == 50]
 
 
+@in_new_namespace
+def test_routing_rule_follows_a_renamed_bridge() -> None:
+    egress_policy.ensure_routing_rule("weave")
+    egress_policy.ensure_routing_rule("br1")
+    for command in ("ip rule", "ip -6 rule"):
+        assert [rule["iif"] for rule in show(command) if rule["priority"] == 50] == ["br1"]
+
+
 @pytest.mark.parametrize("damage", ["nft flush chain inet weave-policy refused", "ip rule del priority 50"])
 @in_new_namespace
 def test_table_is_read_back_until_it_is_damaged(damage: str) -> None:
