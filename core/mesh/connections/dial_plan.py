@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -69,6 +69,10 @@ class DialPlan:
     excluded: Mapping[PeerName, Exclusion] = field(default_factory=dict)
     is_sparse: bool = False
     """The network is large, so only selected peers are dialled."""
+
+    def separated(self) -> Iterator[PeerName]:
+        """Yield the peers from which `weave forget` has separated this host."""
+        return (peer for peer, why in self.excluded.items() if why is Exclusion.SEPARATED)
 
     def addresses_of(self, peer: PeerName) -> list[tuple[str, Rule]]:
         """Return where a peer is dialled, and by which rule. O(addresses)."""
