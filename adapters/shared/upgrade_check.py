@@ -41,6 +41,8 @@ class Cut(NamedTuple):
     what: str
     step: str
     """What to do before the upgrade."""
+    bypass: str = "run 'weave stop' first, and 'weave launch --resume' afterwards"
+    """How to accept the loss."""
 
 
 class _NotFound(http.client.HTTPException):
@@ -62,7 +64,7 @@ def refusal(control: str, new_version: str) -> str:
     lines = [f"{new_version} does not replace the running agent, and nothing has changed:"]
     for cut in cuts:
         lines += (f"* {cut.what}", f"  {cut.step}")
-    lines.append("To go ahead in spite of this, run 'weave stop' first, and 'weave launch --resume' afterwards.")
+    lines.append(f"To go ahead in spite of this, {cuts[0].bypass}.")
     # Other hosts choose their own nicknames.
     return "\n".join("".join(filter(str.isprintable, line)) for line in lines)
 
@@ -77,7 +79,8 @@ def _cuts(get: Get, new_version: str) -> list[Cut]:
     if _is_too_old(version):
         # The rows need routes that such an agent may lack.
         what = f"This host runs {version}, and {new_version} can take over only from {OLDEST}, or after a reboot."
-        return [Cut(what, f"First upgrade this host and all others to {OLDEST}. {WHERE_IS_OLDEST}")]
+        bypass = f"run 'weave stop', install {new_version}, reboot, and run 'weave launch --resume'"
+        return [Cut(what, f"First upgrade this host and all others to {OLDEST}. {WHERE_IS_OLDEST}", bypass)]
     return [cut for row in ROWS for cut in row(get)]
 
 
@@ -89,7 +92,10 @@ def _old_members(get: Get) -> Iterator[Cut]:
         yield Cut(what, f"First upgrade them to {OLDEST}. {WHERE_IS_OLDEST}")
     if names := _names(hosts, NOT_CONNECTED):
         what = f"These members are not connected, and could not return, because they last ran a release before {OLDEST}"
-        step = f"Start them and upgrade them to {OLDEST}. If one is gone for good, remove it with 'weave rmpeer NAME'."
+        step = (
+            f"Start them and upgrade them to {OLDEST}. If one is gone for good, remove it with 'weave rmpeer NAME'. If "
+            "'weave forget' has separated them on purpose, nothing is lost, so go ahead."
+        )
         yield Cut(f"{what}: {names}.", step)
 
 

@@ -60,7 +60,7 @@ def test_older_agent_is_not_replaced(agent: FakeServer, control: Path, route: st
     assert f"This host runs {version.strip()}, and 9.0.0 can take over only from 0.17.0" in text
     assert "First upgrade this host and all others to 0.17.0" in text
     assert "commit f90b59e2" in text
-    assert ACCEPT in text
+    assert "run 'weave stop', install 9.0.0, reboot, and" in text
 
 
 @pytest.mark.parametrize("version", ["0.17.0", "0.17.1", "0.100.0", "1.0.0", "10.0.0"])
@@ -78,6 +78,7 @@ def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeSe
     text = refusal(str(control), NEW)
     assert "before 0.17.0: off (0.9.0)." in text
     assert "'weave rmpeer NAME'" in text
+    assert "'weave forget' has separated them" in text
 
 
 def test_hosts_that_are_no_members_do_not_block(agent: FakeServer, control: Path) -> None:
