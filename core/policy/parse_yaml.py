@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from core.formats.parse_errors import not_utf_8, parse_error_text
+from core.formats.parse_errors import not_text, parse_error_text
 from core.policy.spelling import closest
 from core.policy.strict_reader import PolicyError, invalid_port_name_reason
 
@@ -50,10 +50,7 @@ def documents_of(text: bytes, source: str) -> Iterator[Any]:
     except _LineError as error:
         raise PolicyError(f"{source}, {error}") from error
     except yaml.reader.ReaderError as error:
-        # PyYAML gives this name as the encoding of a text that has a control character.
-        is_control = error.encoding == "unicode" and error.character != 0
-        why = f"has a control character (see position {error.position})" if is_control else not_utf_8(error.position)
-        raise PolicyError(f"{source} {why}") from error
+        raise PolicyError(f"{source} {not_text(error)}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         why = " ".join(parse_error_text(error).replace('"<byte string>", ', "").split())
         if NO_BREAK_SPACE in text:

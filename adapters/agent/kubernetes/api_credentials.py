@@ -21,7 +21,7 @@ from typing import Any
 from adapters.agent.part import StartError
 from adapters.shared.input_files import read_bytes, read_text
 from adapters.shared.options.kubernetes import KubernetesOptions
-from core.formats.parse_errors import not_utf_8
+from core.formats.parse_errors import not_text
 from core.types import address_of
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -156,7 +156,7 @@ def _parsed(path: str) -> Mapping[str, Any]:
         try:
             config = yaml.safe_load(data)
         except yaml.reader.ReaderError as error:
-            raise AccessError(f"{path} {not_utf_8(error.position)}") from error
+            raise AccessError(f"{path} {not_text(error)}") from error
         except (yaml.YAMLError, ValueError, RecursionError) as error:
             raise AccessError(f"{path} is no kubeconfig: {error}") from error
     if not isinstance(config, dict):

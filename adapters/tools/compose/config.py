@@ -14,7 +14,7 @@ from typing import Any, BinaryIO, ClassVar
 import yaml
 
 from adapters.shared.input_files import FileError, read_bytes
-from core.formats.parse_errors import not_utf_8
+from core.formats.parse_errors import not_text
 
 SIZE_MAX = 2 * 1024 * 1024
 """In bytes. The largest popular projects print less than a tenth of this."""
@@ -45,7 +45,7 @@ def read_config(source: BinaryIO, *, guesses_types: bool = False) -> Any:
     except FileError as error:
         raise ComposeError(str(error)) from None
     except yaml.reader.ReaderError as error:
-        raise ComposeError(not_utf_8(error.position)) from None
+        raise ComposeError(not_text(error)) from None
     except RecursionError:
         raise ComposeError("is nested too deeply") from None
     except yaml.YAMLError as error:

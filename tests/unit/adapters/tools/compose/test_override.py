@@ -148,6 +148,7 @@ REFUSED = {
     "version other than 2 or 3": "{services: {a: {}}, version: hunter2}",
     "refers to other": "{services: {a: {}}, include: [other.yaml]}",
     "UTF-8": b"services: \xff hunter2",
+    "control character": b"services: \x1b hunter2",
     "nested too deeply": "[" * 100_000,
     "bytes, which is the limit": "#" * (SIZE_MAX + 1),
     "aliases are expanded": BOMB,
