@@ -20,7 +20,7 @@ FRAME = (b"\xff" * 6 + b"\2" * 6 + ETHERTYPE.to_bytes(2)).ljust(60, b"x")
 
 @in_new_namespace
 def test_missing_device_is_not_created() -> None:
-    with pytest.raises(OSError, match="no interface"):
+    with pytest.raises(OSError, match=r"no interface|No such device"):
         open_tap("tap0")
     assert find("tap0") is None
 
