@@ -81,7 +81,7 @@ def test_port_with_too_many_digits_is_refused() -> None:
 
 @pytest.mark.parametrize("command", ["policy apply", "import --names", "sim replay", "lab up"])
 @pytest.mark.parametrize(
-    ("value", "message"), [("[" * 5_000, "nested too deeply"), (DIGITS, "too many digits")], ids=["depth", "digits"]
+    ("value", "message"), [("[" * 200_000, "nested too deeply"), (DIGITS, "too many digits")], ids=["depth", "digits"]
 )
 def test_file_is_refused(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], command: str, value: str, message: str
