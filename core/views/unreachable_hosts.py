@@ -11,7 +11,7 @@ from core.facts.index import FactIndex
 from core.health.diagnostic import WARNING, ReportedProblem
 from core.health.problems import Problem
 from core.mesh.build_status import NO_AGENT
-from core.mesh.connections.shared_subnets import is_private
+from core.mesh.connections.shared_subnets import is_in_lan_range
 from core.mesh.status import PeerStatus
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.types import PeerName, address_text, is_v4
@@ -80,4 +80,4 @@ def _remedies(argument: str, own_address: str) -> str:
 def _public_address(facts: FactIndex, peer: PeerName) -> str:
     """Return a public address of a host, preferably IPv4; empty if it has none, as behind a NAT."""
     addresses = sorted(addresses_of(facts, peer), key=lambda address: not is_v4(address))
-    return next((text for text in map(address_text, addresses) if not is_private(text)), "")
+    return next((text for text in map(address_text, addresses) if not is_in_lan_range(text)), "")

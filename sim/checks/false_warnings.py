@@ -33,6 +33,9 @@ CONNECTIONS = (
     Problem.TRANSPORT_DISABLED,
     Problem.ESP_UNSUPPORTED,
     Problem.UNEXPECTED_PEER,
+    # `ConnectAsStranger`, and the setting `trusts_underlay`.
+    Problem.PASSWORD_REQUIRED,
+    Problem.PUBLIC_PLAINTEXT,
     # `SetPassword`.
     Problem.PASSWORD_MISSING,
     Problem.WRONG_PASSWORD,

@@ -36,6 +36,7 @@ from core.replica import Replica
 from crdt.store import Joined
 from sim.checks.traffic import drops_text
 from sim.expected.state import Violation
+from sim.scenario import EVERYWHERE
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.ipsec_model import CLEAR
@@ -216,7 +217,7 @@ class ReachabilityChecks:
             return
         for other in self._hosts:
             address = self._simulation.world.network.address_seen(other.index)
-            is_trusted = host.config.trusted and other.config.trusted
+            is_trusted = host.config.trusted == other.config.trusted == EVERYWHERE
             if other is not host and not is_trusted and host.kernel.locks().out(address) == CLEAR:
                 raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")
 

@@ -12,6 +12,7 @@ from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.kernel.objects import FASTDP, SLEEVE, STREAM, NextHop
 from core.replica import Replica
+from sim.scenario import EVERYWHERE
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.tunnels import TRANSPORTS
@@ -50,7 +51,7 @@ def _can_use_vxlan(simulation: Simulation, one: Host, other: Host) -> bool:
     network, configs = simulation.world.network, (one.config, other.config)
     is_translated = network.nat(one.index, other.index) or network.nat(other.index, one.index)
     is_modelled = not any(connection.is_public for connection in network.between(one.index, other.index))
-    may_be_plain = all(not config.has_password or config.trusted for config in configs)
+    may_be_plain = all(not config.has_password or config.trusted == EVERYWHERE for config in configs)
     is_secure = may_be_plain or all(config.esp for config in configs)
     return is_modelled and not is_translated and is_secure and all(config.fastdp for config in configs)
 

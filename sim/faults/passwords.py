@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from core.mesh.connections.passwords import with_passwords
 from sim.action import Action, ActionCategory, HostAction, HostIndex
@@ -31,7 +31,9 @@ class SetPassword(HostAction):
         host.given_keys = tuple(
             None if password == "none" else password.encode(errors="replace") for password in passwords
         )
-        host.config = with_passwords(host.config, host.keys)
+        spec = simulation.scenario.hosts[self.host]
+        trusted = simulation.scenario.trusted_subnets(spec, accepts_plaintext=None in host.keys)
+        host.config = replace(with_passwords(host.config, host.keys), trusted=trusted)
         simulation.world.start(host)
         return True
 

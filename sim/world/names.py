@@ -11,6 +11,11 @@ TODAY, NEXT = "", "next"
 SECOND_NAMES = 0x8000
 """Added to a host's index to derive its second peer name."""
 
+PRIVATE_RANGE, PUBLIC_RANGE = "10.0.0.0/16", "192.0.0.0/16"
+"""The addresses of hosts, and those of NATs and rented servers."""
+STRANGER_ADDRESS = "198.51.100.1"
+"""A public address that belongs to no host."""
+
 TOGETHER = f"all.{DNS_DOMAIN}"
 """A DNS name that all containers share."""
 

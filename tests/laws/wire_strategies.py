@@ -64,7 +64,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
     st.builds(Heartbeat, NUMBERS, NUMBERS),
     st.builds(Heartbeat, need=st.sampled_from(NEEDS)),
     st.builds(NameTaken, TEXTS),
-    st.builds(NotAdmitted, TEXTS),
+    st.builds(NotAdmitted, TEXTS, st.booleans()),
     st.builds(Have, HEADS),
     st.builds(Need, HEADS),
     st.builds(Deltas, st.lists(DELTAS, max_size=3).map(tuple)),

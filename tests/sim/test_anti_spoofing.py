@@ -31,7 +31,7 @@ def test_anti_spoofing_tables_converge_after_a_partition_and_a_restart() -> None
         objects = host.kernel.observe()
         reserved = {mac for item in objects if isinstance(item, ReservedMacs) for mac in item.macs}
         assert reserved == macs | {other.config.peer for other in machines}
-        assert AgentPortFirewall(6783, tuple(map(address_of, range(3)))) in objects
+        assert AgentPortFirewall(6783, tuple(map(address_of, range(3))), blocks_accounts=True) in objects
 
 
 def test_mac_tables_stay_bounded_although_each_restart_brings_a_new_mac_address() -> None:

@@ -16,6 +16,7 @@ NETWORK = "NetworkUnavailable"
 """The node condition that prevents scheduling while it is True."""
 MIGRATION_LABEL, PENDING, REQUESTED = "weavenet/migration", "pending", "requested"
 """The label of a node during a migration from Weave Net, and its values while the node still runs Weave Net."""
+MARK_REASON = "WeaveIsUp"
 ADDRESSES_MAX = 16
 TEXT_SIZE_MAX = 253
 
@@ -48,11 +49,16 @@ def node_of(item: Json) -> Node | None:
     outside = tuple(_text(entry.get("address")) for entry in addresses if entry.get("type") == "ExternalIP")
     conditions = _list(status, "conditions")
     return Node(
-        ClusterNode(name, uid, inside or outside),
+        ClusterNode(name, uid, inside or outside, outside),
         created=_text(about.get("creationTimestamp")),
         has_agent=labels.get("kubernetes.io/os", "linux") == "linux" and labels.get("type") != "virtual-kubelet",
         is_marked=any(item.get("type") == NETWORK and item.get("status") == "False" for item in conditions),
     )
+
+
+def has_run_weave(node: Json) -> bool:
+    """Return whether a Node has the mark of an agent, or of Weave Net."""
+    return any(item.get("reason") == MARK_REASON for item in _list(_part(node, "status"), "conditions"))
 
 
 def pod_of(item: Json) -> SetWorkload | None:

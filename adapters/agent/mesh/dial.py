@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from core.events import DialStage
+from core.private_addresses import is_private
 
 LOOKUP_TIMEOUT_S = 30.0
 """The C library waits 5 s for each of up to three silent name servers, and tries twice."""
@@ -47,12 +48,18 @@ class Destination(NamedTuple):
 
 
 async def call(
-    host: str, port: int, on_stage: Callable[[DialStage], None] = lambda _: None, *, listen_address: str = ""
+    host: str,
+    port: int,
+    on_stage: Callable[[DialStage], None] = lambda _: None,
+    *,
+    listen_address: str = "",
+    prefers_private: bool = False,
 ) -> socket.socket:
     """Return a connection to the first address of `host` that accepts it. Raises: OSError.
 
     `listen_address` is the value of `--host`. `on_stage` is called before a lookup, and before each attempt unless
-    `host` is an address that needs only one.
+    `host` is an address that needs only one. `prefers_private` is for a host without a password, which would refuse a
+    name's public addresses.
     """
     if _is_address(host):
         # An address must not wait for a thread, because lookups at a silent name server may occupy them all.
@@ -60,7 +67,10 @@ async def call(
         destinations = _with_source([Destination(family, address)], listen_address)
         return await (_connect(*destinations) if len(destinations) == 1 else _race(destinations, on_stage))
     on_stage(DialStage.LOOKUP)
-    return await _race(_with_source(await _look_up(host, port), listen_address), on_stage)
+    destinations = await _look_up(host, port)
+    if prefers_private:
+        destinations.sort(key=lambda destination: not is_private(destination.address[0]))
+    return await _race(_with_source(destinations, listen_address), on_stage)
 
 
 def _with_source(destinations: list[Destination], source: str) -> list[Destination]:

@@ -62,7 +62,7 @@ class EncryptionChange(Component):
 
     def facts_changed(self) -> None:
         """Advance the detours. This also runs after each timer."""
-        if not self._context.config.accepts_none:
+        if not self._context.config.changes_encryption:
             return
         changing = {peer: policy for peer, policy in self._transports.link_policies.items() if policy.is_changing}
         if not changing or self._reconciler.observed is None:
@@ -82,7 +82,7 @@ class EncryptionChange(Component):
             if any(isinstance(item, OverlayFirewall) for item in observed):
                 # A plan would remove the exceptions first. They vanish with the firewall.
                 yield from (item for item in observed if isinstance(item, PlaintextPeer))
-        elif config.accepts_none:
+        elif config.changes_encryption:
             held, policies = self._protection(), self._transports.link_policies
             trusted = tuple(
                 underlay.host

@@ -22,6 +22,9 @@ E = TypeVar("E")
 ME = PeerName("02:00:00:00:00:05")
 LOW, HIGH = PeerName("02:00:00:00:00:01"), PeerName("02:00:00:00:00:09")
 
+LAN = ("192.0.2.0/24",)
+"""As `lan_prefixes`, this lets hosts without a password connect at the addresses that many tests use."""
+
 
 def config(**changes: object) -> Config:
     values: dict[str, object] = {

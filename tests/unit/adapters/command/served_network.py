@@ -41,7 +41,7 @@ from crdt.store import Store
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
 from tests.unit.core.driven import Driven
-from tests.unit.core.playbook import HIGH, ME, config, hello
+from tests.unit.core.playbook import HIGH, LAN, ME, config, hello
 
 ROOT = Path(__file__).parents[4]
 HOST2, HOST3, HOST4 = HIGH, PeerName("02:00:00:00:00:0a"), PeerName("02:00:00:00:00:0b")
@@ -67,7 +67,7 @@ class Host(Driven):
 
 def healthy_host() -> Host:
     """Return host1, with the container `web`. It is connected to host2, which relays to host3 with `db`."""
-    host = Host(config(datapath=True, nickname="host1", version=SHOWN_VERSION))
+    host = Host(config(datapath=True, nickname="host1", version=SHOWN_VERSION, lan_prefixes=LAN))
     host.book.wall_ms = START_MS
     web = ("web", "ethwe", "/run/netns/web", ("10.32.0.7/24",), True, ("web.weave.local",))
     host.send_request(lambda request: AttachRequested(request, *web))

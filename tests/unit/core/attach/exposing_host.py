@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from core.attach.exposure import HOST_NETNS
 from core.events import AttachRequested, DetachRequested
 from core.facts.types import NameRecord, UnmaskedRecord
-from core.kernel.nat_objects import BridgeAddress, NatRules
+from core.kernel.nat_objects import ANY_SOURCE, BridgeAddress, NatRules
 from core.kernel.plan import EXPOSED
 from crdt.fact import Delta
 from sim.world.kernel import FakeKernel
@@ -34,7 +36,9 @@ class Host(Driven):
         return [item.cidr for item in self.kernel.observe() if isinstance(item, BridgeAddress)]
 
     def nat_rules(self) -> NatRules | None:
-        return next((item for item in self.kernel.observe() if isinstance(item, NatRules)), None)
+        """Return the rules without their `sources`, which tests with real packets check."""
+        rules = (item for item in self.kernel.observe() if isinstance(item, NatRules))
+        return next((replace(item, sources=ANY_SOURCE) for item in rules), None)
 
     def names(self) -> list[tuple[str, str]]:
         records = self.book.replica.facts.of(ME, NameRecord)

@@ -16,7 +16,7 @@ from core.health.problems import Problem
 from core.mesh.status import OURSELF, PUNCHED, ConnectionStatus
 from core.types import HostPort, Instant, LinkId, PeerName
 from core.views.problem_list import alarms, all_problems, list_notices, list_problems
-from tests.unit.core.playbook import HIGH, Playbook, hello
+from tests.unit.core.playbook import HIGH, LAN, Playbook, config, hello
 from tests.unit.core.views.history import past_of
 from tests.unit.core.views.statuses import failed, link, status_with
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
@@ -140,7 +140,7 @@ def test_problems_of_an_application_are_listed_until_they_are_corrected() -> Non
 
 
 def test_wrong_password_is_forgotten_once_that_host_has_connected() -> None:
-    host = Playbook()
+    host = Playbook(config(lan_prefixes=LAN))
     host.start()
 
     def connect(number: int) -> None:

@@ -6,12 +6,12 @@ from adapters.agent.mesh.host_log import LINES_MAX, REPEAT_S, HostLog
 from core.events import DialFailed, LinkDown, LinkUp
 from core.health.problems import Problem
 from core.types import HostPort, LinkId
-from tests.unit.core.playbook import HIGH, Playbook, hello
+from tests.unit.core.playbook import HIGH, Playbook, config, hello
 
 
 class LoggingHost:
     def __init__(self) -> None:
-        self.book, self.lines, self.now_s = Playbook(), list[str](), 0.0
+        self.book, self.lines, self.now_s = Playbook(config(trusted=("0.0.0.0/0",))), list[str](), 0.0
         self.book.start()
         sessions = self.book.replica.mesh.sessions
         self.log = HostLog(sessions, lambda _level, text: self.lines.append(text), lambda: self.now_s)
