@@ -26,7 +26,7 @@ from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.covered_namespaces import CoveredNamespaces
 from datapath.devices import tap
-from datapath.firewall import agent_ports, egress_policy
+from datapath.firewall import agent_ports, egress_policy, forwarding
 from datapath.firewall.iptables_accept import CHAIN
 from datapath.firewall.nat import TABLE as NAT_TABLE
 from datapath.firewall.nftables_cache import (
@@ -55,7 +55,14 @@ NETCONFA_IFINDEX, NETCONFA_FORWARDING, NETCONFA_RP_FILTER = 1, 2, 3
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
-OUR_TABLES = (OVERLAY_FIREWALL_TABLE, NAT_TABLE, SERVICES_TABLE, egress_policy.TABLE, agent_ports.TABLE)
+OUR_TABLES = (
+    OVERLAY_FIREWALL_TABLE,
+    NAT_TABLE,
+    SERVICES_TABLE,
+    egress_policy.TABLE,
+    agent_ports.TABLE,
+    forwarding.TABLE,
+)
 
 XFRM_GROUPS = 1 << 2 | 1 << 3
 """XFRMNLGRP_SA and XFRMNLGRP_POLICY. XFRMNLGRP_ACQUIRE is omitted, because the kernel expects its subscribers to

@@ -9,10 +9,8 @@ import ctypes
 import os
 
 from datapath.bpf.syscall import is_release_before
+from datapath.sleeve_user import USER
 
-USER = 65_530
-"""The UID and GID, from a range that Debian and systemd never assign. `nobody` is shared with other programs, which
-could send signals to the worker."""
 UNPRIVILEGED_PORT_MIN = 1024
 UNPRIVILEGED_MAPS_SINCE = (5, 19)
 """Older kernels may reject bpf(2) without CAP_BPF, even for reading a map that is already open."""

@@ -50,7 +50,8 @@ def nft_of(suite: str) -> tuple[str, ...]:
 
 
 def our_tables(world: World) -> set[str]:
-    return set(world.run("A", *nft_of("trixie"), "list", "tables").split()) - OTHER_WORDS
+    """Whether there is a table `weave-forwarding` depends on the sysctl that the namespace has inherited."""
+    return set(world.run("A", *nft_of("trixie"), "list", "tables").split()) - OTHER_WORDS - {"weave-forwarding"}
 
 
 def export_service(world: World) -> None:

@@ -13,6 +13,7 @@ from datapath.firewall import (
     agent_ports,
     dns_redirect,
     egress_policy,
+    forwarding,
     iptables_accept,
     nat,
     nftables,
@@ -25,7 +26,7 @@ from datapath.migration import gateway_uplink
 FAMILIES = ("ip", "ip6", "inet", "netdev")
 OWN_TABLES = (
     *(agent_ports.TABLE, dns_redirect.TABLE, egress_policy.TABLE, gateway_uplink.TABLE),
-    *(nat.TABLE, overlay_firewall.TABLE, published_ports.TABLE, services.TABLE),
+    *(forwarding.TABLE, nat.TABLE, overlay_firewall.TABLE, published_ports.TABLE, services.TABLE),
 )
 DORMANT = re.compile(r"^\tflags .*\bdormant\b", re.MULTILINE)
 

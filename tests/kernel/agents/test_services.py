@@ -27,7 +27,7 @@ DATABASE = "203.0.113.7"
 """An address of `far` that is reachable over either of its links."""
 DROP_INPUT = "add table ip deaf; add chain ip deaf in { type filter hook input priority 0; policy drop; }"
 """An nftables ruleset that drops all of a container's input."""
-OTHER_TABLES = {"weave-agent-ports", "weave-names"}
+OTHER_TABLES = {"weave-agent-ports", "weave-forwarding", "weave-names"}
 """Tables that do not belong to services."""
 
 

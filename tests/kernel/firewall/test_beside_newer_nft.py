@@ -20,6 +20,7 @@ from datapath.firewall import (
     agent_ports,
     dns_redirect,
     egress_policy,
+    forwarding,
     gateway_bridge,
     nat,
     nftables,
@@ -51,6 +52,7 @@ WRITERS: dict[str, Callable[[str], object]] = {
     "arp weave-edge": lambda _: nat.ensure(NAT_RULES),
     "bridge weave-edge": lambda _: nat.ensure(NAT_RULES),
     "bridge weave-hold": lambda _: PortHold().update([CoveredStart("vethwepl1", "", has_policies=False)]),
+    "inet weave-forwarding": lambda _: enable_forwarding(),
     "inet weave-gateway": lambda netns: gateway_uplink.ensure(netns, "weave"),
     "inet weave-guard": lambda _: overlay_firewall.ensure(6784, ()),
     "inet weave-gwbridge": lambda netns: gateway_bridge.set_rules(netns, OWN, "172.18.0.2", {"tcp": (80,)}),
@@ -62,6 +64,12 @@ WRITERS: dict[str, Callable[[str], object]] = {
     "inet weave-services": lambda _: services.ensure(Services(LISTENERS), "weave", NftablesCache(), StaleUdpFlows()),
 }
 """By table, a function that writes it in the calling thread's namespace, whose path it gets."""
+
+
+def enable_forwarding() -> None:
+    # A new namespace may inherit the setting.
+    forwarding.SWITCHES[4].write_text("0")
+    forwarding.ensure((4,), NAT_RULES)
 
 
 @pytest.fixture

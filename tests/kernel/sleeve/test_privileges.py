@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from datapath.sleeve.privileges import USER
 from datapath.sleeve.spare_sockets import POOL_SIZE
+from datapath.sleeve_user import USER
 from tests.kernel.sleeve.traffic import ping
 from tests.kernel.sleeve.worker_world import SleeveHost, tunnel
 from tests.support.marks import NEEDS_PRIVILEGES
