@@ -31,8 +31,15 @@ versions, so that a second build would differ from the first.
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
-UPGRADE_CHECK = "adapters/shared/upgrade_check.py"
-"""`preinst` carries this module, and so needs Python before the package is unpacked."""
+UPGRADE_CHECK = (
+    *("adapters/shared/upgrade_check.py", "adapters/shared/link_addresses.py"),
+    *("core/private_addresses.py", "core/wording/password_steps.py"),
+)
+"""`preinst` carries these modules, and so needs Python before the package is unpacked."""
+UNPACK = """\
+    mkdir -p "$modules/{path.parent}"
+    cat >"$modules/{path}" <<'END_OF_MODULE'
+{text}END_OF_MODULE"""
 COMPLETION = {
     "bash": "usr/share/bash-completion/completions/weave",
     "zsh": "usr/share/zsh/vendor-completions/_weave",
@@ -120,16 +127,20 @@ def pack(tree: Path, version: str, directory: Path, architecture: Architecture, 
     fields = {"oldest": PYTHONS[0], "next": f"3.{newest + 1}~", "size": size}
     _write(tree / "DEBIAN/md5sums", _md5sums(tree))
     _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture.name, **fields))
-    upgrade_check = (rootfs.ROOT / UPGRADE_CHECK).read_text()
     for name in SCRIPTS:
-        script = (Path(__file__).parent / "debian" / name).read_text()
-        script = script.replace("@VERSION@", version).replace("@UPGRADE_CHECK@", upgrade_check)
-        _write(tree / "DEBIAN" / name, script, mode=0o755)
+        _write(tree / "DEBIAN" / name, maintainer_script(name, version), mode=0o755)
     file = directory / f"weavenet_{version}_{architecture.name}.deb"
     # With xz it would be a sixth smaller, and take ten times as long.
     command = ("dpkg-deb", "--root-owner-group", "-Zzstd", f"-z{level}", "--build", tree, file)
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return file
+
+
+def maintainer_script(name: str, version: str) -> str:
+    """Return one of `SCRIPTS`, as the package has it."""
+    modules = (UNPACK.format(path=Path(path), text=(rootfs.ROOT / path).read_text()) for path in UPGRADE_CHECK)
+    script = (Path(__file__).parent / "debian" / name).read_text()
+    return script.replace("@VERSION@", version).replace("@UPGRADE_CHECK@", "\n".join(modules))
 
 
 def _md5sums(tree: Path) -> str:

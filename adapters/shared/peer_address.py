@@ -6,6 +6,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from core.defaults import PORT
 from core.types import host_port_of
@@ -20,29 +21,35 @@ def parse_target(target: str, default_port: int = PORT) -> tuple[str, int]:
     return address.host, address.port
 
 
-def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
-    """Start resolving peers in parallel. Return a function that waits and returns the failures, with their reasons."""
-    errors = dict.fromkeys(targets, "the DNS lookup timed out")
+class Lookup(NamedTuple):
+    """The result for one peer."""
+
+    addresses: tuple[str, ...] = ()
+    error: str = ""
+
+
+def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, Lookup]]:
+    """Start resolving peers in parallel. Return a function that waits and returns the results."""
+    results = dict.fromkeys(targets, Lookup(error="the DNS lookup timed out"))
 
     def look_up(target: str) -> None:
         try:
-            host, port = parse_target(target)
-            socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            errors[target] = ""
+            found = socket.getaddrinfo(*parse_target(target), type=socket.SOCK_STREAM)
+            results[target] = Lookup(tuple(str(address[0]) for *_, address in found))
         except UnicodeError:
-            errors[target] = "invalid host name"
+            results[target] = Lookup(error="invalid host name")
         except (OSError, ValueError) as error:
-            errors[target] = getattr(error, "strerror", None) or str(error)
+            results[target] = Lookup(error=getattr(error, "strerror", None) or str(error))
 
     # Daemon threads, so that a pending lookup does not keep the process from exiting.
-    threads = [threading.Thread(target=look_up, args=(target,), daemon=True) for target in errors]
+    threads = [threading.Thread(target=look_up, args=(target,), daemon=True) for target in results]
     for thread in threads:
         thread.start()
 
-    def failures() -> dict[str, str]:
+    def wait() -> dict[str, Lookup]:
         end_s = time.monotonic() + LOOKUP_TIMEOUT_S
         for thread in threads:
             thread.join(max(0.0, end_s - time.monotonic()))
-        return {target: why for target, why in tuple(errors.items()) if why}
+        return dict(results)
 
-    return failures
+    return wait

@@ -1,7 +1,8 @@
 """Finds out what this release would cut off if it replaced the running agent, before anything is changed.
 
 `weave upgrade`, `weave set` and `weave set-password` call it. So does the Debian package's `preinst`, which carries a
-copy of this file, because nothing is unpacked yet. It may therefore import only the standard library.
+copy of this file, because nothing is unpacked yet. It may therefore import only the standard library, and the other
+files of `UPGRADE_CHECK` in `packaging/debian_package.py`.
 
 Each row of `ROWS` queries the running agent, through routes that the release `OLDEST` has. An operator who accepts the
 loss stops the agent first.
@@ -10,13 +11,17 @@ loss stops the agent first.
 from __future__ import annotations
 
 import http.client
+import ipaddress
 import json
 import re
 import socket
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing
-from typing import NamedTuple
+from contextlib import closing, suppress
+from typing import Any, NamedTuple
+
+from adapters.shared.link_addresses import public_peers
+from core.wording.password_steps import ENCRYPT_NETWORK
 
 OLDEST, OLDEST_COMMIT = "0.17.0", "f90b59e2"
 """The only earlier release that works beside this one."""
@@ -30,9 +35,28 @@ TIMEOUT_S = 10.0
 HOSTS_SHOWN_MAX = 10
 CONNECTED, NOT_CONNECTED = "connected", "not connected"
 """The states of the other members in `weave ls --json`."""
+NODE_OPTION = "--node"
+"""A Kubernetes node accepts the other nodes at any address."""
+SET_PASSWORD = (
+    f"First, {ENCRYPT_NETWORK}. If systemd passes the settings, make the same changes in /etc/default/weave, each "
+    "followed by 'weave upgrade --force'. Remove a peer that is gone with 'weave forget ADDRESS'."
+)
+KEEP_PASSWORD = (
+    "Keep the password. Only if you control the network between the hosts, first name it in 'weave set "
+    "--trusted-subnets' on both ends."
+)
 
 Get = Callable[[str], str]
 """Returns the agent's response for a route."""
+
+
+class Successor(NamedTuple):
+    """The agent that is about to start. None stands for the setting of the running one."""
+
+    version: str
+    has_password: bool | None = None
+    """Whether any of its passwords is not `none`."""
+    trusted: tuple[str, ...] | None = None
 
 
 class Cut(NamedTuple):
@@ -40,7 +64,7 @@ class Cut(NamedTuple):
 
     what: str
     step: str
-    """What to do before the upgrade."""
+    """What to do before the upgrade; empty for a remark that refuses nothing."""
     bypass: str = "run 'weave stop' first, and 'weave launch --resume' afterwards"
     """How to accept the loss."""
 
@@ -49,42 +73,47 @@ class _NotFound(http.client.HTTPException):
     """The agent lacks a route."""
 
 
-def refusal(control: str, new_version: str) -> str:
-    """Return why a version must not replace the agent at a control socket; empty if it may, or if none is running."""
+def refusal(control: str, successor: Successor, remark: Callable[[str], object]) -> str:
+    """Return why an agent must not replace the one at a control socket; empty if it may, or if none is running.
+
+    `remark` gets what could not be examined.
+    """
     try:
-        cuts = _cuts(lambda route: _get(control, route), new_version)
+        found = _cuts(lambda route: _get(control, route), successor)
     except (FileNotFoundError, ConnectionRefusedError):
         return ""
     except (OSError, http.client.HTTPException, ValueError) as error:
         reason = f"no response within {TIMEOUT_S:.0f} s" if isinstance(error, TimeoutError) else str(error)
         what = f"The running agent cannot be asked what the upgrade would cut off: {reason}."
-        cuts = [Cut(what, "Try again; 'weave doctor' may name the cause.")]
-    if not cuts:
+        found = [Cut(what, "Try again; 'weave doctor' may name the cause.")]
+    for cut in found:
+        if not cut.step:
+            remark(_printable(cut.what))
+    if not (cuts := [cut for cut in found if cut.step]):
         return ""
-    lines = [f"{new_version} does not replace the running agent, and nothing has changed:"]
+    lines = [f"{successor.version} does not replace the running agent, and nothing has changed:"]
     for cut in cuts:
         lines += (f"* {cut.what}", f"  {cut.step}")
     lines.append(f"To go ahead in spite of this, {cuts[0].bypass}.")
-    # Other hosts choose their own nicknames.
-    return "\n".join("".join(filter(str.isprintable, line)) for line in lines)
+    return "\n".join(map(_printable, lines))
 
 
-def _cuts(get: Get, new_version: str) -> list[Cut]:
+def _cuts(get: Get, successor: Successor) -> list[Cut]:
     try:
         version = get("/version")
     except _NotFound:
         version = get(VERSION_IN_REPORT).strip()
-    if version == new_version:
-        return []
+    if version == successor.version:
+        return [] if successor == Successor(version) else list(_public_links(get, successor))
     if _is_too_old(version):
         # The rows need routes that such an agent may lack.
-        what = f"This host runs {version}, and {new_version} can take over only from {OLDEST}, or after a reboot."
-        bypass = f"run 'weave stop', install {new_version}, reboot, and run 'weave launch --resume'"
+        what = f"This host runs {version}, and {successor.version} can take over only from {OLDEST}, or after a reboot."
+        bypass = f"run 'weave stop', install {successor.version}, reboot, and run 'weave launch --resume'"
         return [Cut(what, f"First upgrade this host and all others to {OLDEST}. {WHERE_IS_OLDEST}", bypass)]
-    return [cut for row in ROWS for cut in row(get)]
+    return [cut for row in ROWS for cut in row(get, successor)]
 
 
-def _old_members(get: Get) -> Iterator[Cut]:
+def _old_members(get: Get, _successor: Successor) -> Iterator[Cut]:
     """Yield the members that the new agent would refuse."""
     hosts = [host for host in json.loads(get("/hosts?containers=false")) if _is_too_old(host["Version"])]
     if names := _names(hosts, CONNECTED):
@@ -99,13 +128,66 @@ def _old_members(get: Get) -> Iterator[Cut]:
         yield Cut(f"{what}: {names}.", step)
 
 
-ROWS: tuple[Callable[[Get], Iterator[Cut]], ...] = (_old_members,)
+def _public_links(get: Get, successor: Successor) -> Iterator[Cut]:
+    """Yield the links and the peers at public addresses, which an agent without a password would refuse."""
+    if successor.has_password:
+        return
+    peers = json.loads(get("/peers"))
+    has_password = peers["Router"]["Encryption"]
+    if has_password and successor.has_password is None:
+        return
+    # An agent that already has the rule loses nothing but its links.
+    is_open = has_password or peers["Version"] != successor.version
+    used = _addresses_in_use(peers["Router"], with_targets=is_open)
+    if public_peers(used):
+        # Only now, because it takes seconds in a large network.
+        report = json.loads(get("/report"))
+        if any(option.partition("=")[0] == NODE_OPTION for option in report["Configuration"]["Options"]):
+            # A node's targets are the other nodes.
+            nodes = list(map(_numeric_host, peers["Router"]["Targets"]))
+            used = {name: hosts for name, hosts in used.items() if hosts[0] not in nodes}
+        trusted = tuple(report["Router"]["TrustedSubnets"]) if successor.trusted is None else successor.trusted
+        if names := _abridged(public_peers(used, trusted)):
+            what = "Without a password, a host connects only to private addresses, so this one would be cut off from"
+            yield Cut(f"{what} {names}.", KEEP_PASSWORD if has_password else SET_PASSWORD)
+    if is_open and (names := _names(json.loads(get("/hosts?containers=false")), NOT_CONNECTED)):
+        yield Cut(f"members that are not connected were not examined for public addresses: {names}", "")
+
+
+ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (_old_members, _public_links)
+
+
+def _addresses_in_use(router: dict[str, Any], *, with_targets: bool) -> dict[str, list[str]]:  # JSON of `/peers`
+    """Return each numeric address under a label. The name of a target that is down cannot be examined."""
+    connected = [it["Address"] for it in router["Connections"] if it["State"] in ("established", "pending")]
+    hosts = filter(None, map(_numeric_host, (*connected, *(router["Targets"] if with_targets else ()))))
+    labels = {host: host for host in hosts}
+    for link in router["Peers"][0]["Connections"] if router["Peers"] else ():
+        if host := _numeric_host(link["Address"]):
+            labels[host] = f"{link['NickName'] or link['Name']} ({host})"
+    return {label: [host] for host, label in labels.items()}
+
+
+def _numeric_host(address: str) -> str:
+    """Return the IP address in `HOST[:PORT]`; empty for a name."""
+    for host in (address.strip("[]"), address.rpartition(":")[0].strip("[]")):
+        with suppress(ValueError):
+            return str(ipaddress.ip_address(host))
+    return ""
 
 
 def _names(hosts: list[dict[str, str]], state: str) -> str:
-    names = [f"{host['NickName']} ({host['Version']})" for host in hosts if host["State"] == state]
+    return _abridged([f"{host['NickName']} ({host['Version']})" for host in hosts if host["State"] == state])
+
+
+def _abridged(names: list[str]) -> str:
     omitted = len(names) - HOSTS_SHOWN_MAX
     return ", ".join(names[:HOSTS_SHOWN_MAX]) + (f" and {omitted} more" if omitted > 0 else "")
+
+
+def _printable(line: str) -> str:
+    """Other hosts choose their own nicknames."""
+    return "".join(filter(str.isprintable, line))
 
 
 def _is_too_old(version: str) -> bool:
@@ -129,5 +211,5 @@ def _get(control: str, route: str) -> str:
 
 if __name__ == "__main__":
     # Usage: CONTROL_SOCKET NEW_VERSION
-    if text := refusal(*sys.argv[1:]):
+    if text := refusal(sys.argv[1], Successor(sys.argv[2]), lambda text: print(f"weavenet: {text}")):
         sys.exit(f"weavenet: {text}")

@@ -82,9 +82,9 @@ def start_stand_in(network: Network, host: Host, directory: Path) -> None:
         report["Router"].update(Peers=[{"Name": peer_name, "NickName": host.name}], Connections=None)
     if host.name == "host2":
         links = [{"Name": peer["Name"], "Address": "", "Established": True} for peer in report["Router"]["Peers"]]
-        link = {"Name": "02:00:00:00:00:99", "Address": "192.0.2.1:40000", "Established": True}
+        link = {"Name": "02:00:00:00:00:99", "Address": "198.18.2.1:40000", "Established": True}
         report["Router"]["Peers"][0]["Connections"].append(link)
-        links = [{**connection, "Address": "192.0.2.9:6783"} for connection in links]
+        links = [{**connection, "Address": "198.18.2.9:6783"} for connection in links]
         report["Router"]["Peers"].append({"Name": link["Name"], "NickName": "weavenet-gateway", "Connections": links})
     (directory / f"{host.name}.json").write_text(json.dumps(report))
     host.upload(directory / f"{host.name}.json", "/run/report.json")

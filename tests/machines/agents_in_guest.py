@@ -33,7 +33,7 @@ OPTIONS = ("--docker-api=", "--proxy=false", "--plugin=false", "--no-dns")
 ADDRESSES = {"A": "10.32.0.1", "B": "10.32.0.2"}
 PING_INTERVAL_S = 0.01
 """More pings would take much of the emulated CPU."""
-SECOND_ADDRESS = "192.0.2.7"
+SECOND_ADDRESS = "198.18.2.7"
 NETWORK, PORT, SIZE_BYTES = "games_default", 27015, 50_000
 FAILOVER_S = 5
 """By then, a link whose probes fail has fallen back to the sleeve."""

@@ -3,7 +3,7 @@
     with virtual_machines(debian_image("bookworm"), debian_image("trixie")) as (host1, host2):
         host1.run("ping -c1 host2")
 
-Machine N is `hostN` at 192.0.2.N. Commands run as root over SSH. QEMU emulates the CPU, which works everywhere;
+Machine N is `hostN` at 198.18.2.N. Commands run as root over SSH. QEMU emulates the CPU, which works everywhere;
 `WEAVE_QEMU_ACCEL=kvm` is much faster for x86-64 machines where KVM is available.
 """
 
@@ -37,7 +37,7 @@ QEMU = {
     ARM64: ("qemu-system-aarch64", "-accel", EMULATION, "-machine", "virt", "-cpu", "cortex-a72"),
 }
 CONSOLES = {AMD64: "ttyS0", ARM64: "ttyAMA0"}
-GATEWAY = "192.0.2.254"
+GATEWAY = "198.18.2.254"
 """The bridge. It is the guests' default route and DNS server, and neither forwards nor resolves."""
 MACHINES_MAX = 9
 KERNEL_OPTIONS = (
@@ -101,7 +101,7 @@ class VirtualMachine:
 
     def __init__(self, number: int, image: Image, namespace: str, directory: Path) -> None:
         self.name = f"host{number}"
-        self.address = f"192.0.2.{number}"
+        self.address = f"198.18.2.{number}"
         self._mac = f"52:54:00:00:00:0{number}"
         self._tap = f"tap{number}"
         self._image = image
@@ -221,7 +221,7 @@ class VirtualMachine:
     def _create_disk(self) -> None:
         disk, source = self._directory / "disk", self._directory / "file"
         _check("cp", "--reflink=auto", "--sparse=always", self._image.disk, disk)
-        hosts = "".join(f"192.0.2.{number} host{number}\n" for number in range(1, MACHINES_MAX + 1))
+        hosts = "".join(f"198.18.2.{number} host{number}\n" for number in range(1, MACHINES_MAX + 1))
         nic = f"auto eth0\niface eth0 inet static\n address {self.address}/24\n gateway {GATEWAY}\n"
         files = {
             "/etc/hostname": f"{self.name}\n",

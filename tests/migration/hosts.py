@@ -51,10 +51,10 @@ def namespace_hosts(directory: Path, count: int) -> Iterator[tuple[NamespaceHost
 
 
 class NamespaceHost:
-    """Host N is `hostN` at 192.0.2.N. Its `/etc`, `/var/lib`, `/opt` and `/usr/local/sbin` survive a reboot."""
+    """Host N is `hostN` at 198.18.2.N. Its `/etc`, `/var/lib`, `/opt` and `/usr/local/sbin` survive a reboot."""
 
     def __init__(self, number: int, directory: Path, switch: str) -> None:
-        self.name, self.address = f"host{number}", f"192.0.2.{number}"
+        self.name, self.address = f"host{number}", f"198.18.2.{number}"
         self._switch = switch
         self._boots = 0
         self._host = host = SystemdHost(directory / self.name)
@@ -63,7 +63,7 @@ class NamespaceHost:
             (host.disk / subdirectory).mkdir()
         (host.disk / "etc/hostname").write_text(f"{self.name}\n")
         (host.disk / "etc/machine-id").write_text(f"{number:032}\n")
-        (host.disk / "etc/resolv.conf").write_text("nameserver 192.0.2.254\n")
+        (host.disk / "etc/resolv.conf").write_text("nameserver 198.18.2.254\n")
         shutil.copy("/etc/protocols", host.disk / "etc")
         for name, text in UNITS.items():
             host.add_unit(name, text.replace("{disk}", str(host.disk)))
@@ -95,7 +95,7 @@ class NamespaceHost:
         mac = f"52:54:00:00:00:0{self.name[-1]}"
         _ip("-n", self._switch, "link", "add", port, "type", "veth", "peer", "eth0", "address", mac, "netns", pid)
         _ip("-n", self._switch, "link", "set", port, "master", "br0", "up")
-        self.run(f"ip addr add {self.address}/24 dev eth0; ip link set eth0 up; ip route add default via 192.0.2.254")
+        self.run(f"ip addr add {self.address}/24 dev eth0; ip link set eth0 up; ip route add default via 198.18.2.254")
         self.run("systemctl start docker")
 
     def power_off(self) -> None:

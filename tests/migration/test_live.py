@@ -171,10 +171,10 @@ def test_failed_import_rolls_back_and_an_interrupted_one_can_be_resumed(network:
     populate(network)
     network.migrate(host1, "--first")
     # The agent starts, but never gets a connection.
-    host1.run("iptables -A INPUT -s 192.0.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
+    host1.run("iptables -A INPUT -s 198.18.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
     failed = host3.try_run(f"{network.weave} import")
     assert (failed.returncode, "remains on Weave Net" in failed.stderr) == (1, True), failed.stderr
-    host1.run("iptables -D INPUT -s 192.0.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
+    host1.run("iptables -D INPUT -s 198.18.2.3 -p tcp --dport 6783 -m length --length 80: -j DROP")
     assert "weave script" in host3.run("weave version")
     assert host2.address in host3.run("curl -s 127.0.0.1:6784/status/targets")
     assert host3.run("systemctl is-enabled weave; systemctl is-active weave").split() == ["enabled", "active"]

@@ -88,7 +88,7 @@ def test_untidy_hosts_are_migrated_and_survive_a_restart_and_a_reboot(network: N
     check_multicast(network, "before")
     network.forget(host3)
     host3.power_off()
-    host1.run("ss -K dst 192.0.2.3")
+    host1.run("ss -K dst 198.18.2.3")
     network.wait_for(host1, "curl -s 127.0.0.1:6784/status/ipam", r"host3.*unreachable")
 
     assert "unreachable: host3" in network.migrate(host1, "--first")

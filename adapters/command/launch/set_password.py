@@ -22,6 +22,8 @@ from adapters.shared.options.kubernetes import NODE
 from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
+from adapters.shared.upgrade_check import Successor
+from core.version import VERSION
 
 BOTH = f"{VARIABLE} and {OLD_VARIABLE}"
 
@@ -49,13 +51,16 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
     for warning in warnings_about(password):
         warn(warning)
     # The new agent has the installed version.
-    check_upgrade()
+    check_upgrade(Successor(VERSION, has_password=bool(password)))
     before, settings = fetch_agent_state(), last_settings()
     if "" in password.split(SEPARATOR) and host_keys.is_locked(settings.data):
         raise Failure(
             "a locked network needs a password on every host; to turn encryption off, run 'weave unlock' first"
         )
     check_hole_punching(settings.config, has_password=bool(password))
+    if password and not before.has_password and settings.config.trusted:
+        text = f"traffic to hosts in {', '.join(settings.config.trusted)} stays unencrypted"
+        warn(f"{text}; to change that, run 'weave set --unset trusted-subnets' once all hosts have the password")
     saved, key = running_agent.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)
     if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):

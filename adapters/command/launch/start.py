@@ -21,14 +21,16 @@ from adapters.shared.join_token import Invitation
 from adapters.shared.last_launch import settings_of
 from adapters.shared.launch.arguments import CONTAINER, NO_RESTART
 from adapters.shared.launch.dropped_options import dropped_warnings
+from adapters.shared.link_addresses import public_peers
 from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import warnings_about, without_passwords
-from adapters.shared.peer_address import start_lookups
+from adapters.shared.peer_address import Lookup, start_lookups
 from adapters.shared.peer_name import rename_warning
+from core.wording.lists import abridged_set
 
 NO_PLUGIN = """\
 'docker run --net=weave' will not work: the network plugin needs Docker's Unix socket, and cannot use {}.
@@ -41,6 +43,10 @@ This agent will not start again when the host boots, because the systemd unit is
   weave launch --resume"""
 LABELS_SHARED = """\
 Container labels that begin with {} are shared with all hosts. To stop that, run 'weave set --unset share-labels'."""
+NEEDS_PASSWORD = """\
+without a password, this host connects only to private addresses, and not to {}.
+For an encrypted network, run 'weave stop' on all hosts, 'weave launch --secure' on the first, and the printed command
+on the others. Only if you control the network between the hosts, name it in 'weave set --trusted-subnets' on both."""
 WEAVE_NET = "Weave Net is running on this host; migrate it with 'weave import'."
 
 
@@ -101,7 +107,7 @@ def _start(plan: Plan, secret: str) -> int | str:
     if plan.uses_unit:
         check_defaults(etc_default_weave.read())
         warn(unused_password_warning(plan.key) if not secret else "")
-    unknown_peers = start_lookups(settings.config.targets)
+    lookups = start_lookups(settings.config.targets)
     for warning in (*warnings_about(secret), rename_warning(plan.previous.directory, settings.config.peer)):
         warn(warning)
     try:
@@ -124,10 +130,20 @@ def _start(plan: Plan, secret: str) -> int | str:
     elif plan.unit is not None and not plan.unit.file:
         print(NO_UNIT.format("\n  ".join(systemd_unit.install_commands())), file=sys.stderr)
     _warn_about_docker(settings, plan.arguments)
-    for peer, why in unknown_peers().items():
-        text = f"cannot resolve peer {peer}: {why}; the agent keeps trying. If the name is wrong"
-        warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")
+    _warn_about_peers(settings, lookups())
     return started
+
+
+def _warn_about_peers(settings: Settings, lookups: Mapping[str, Lookup]) -> None:
+    for peer, lookup in lookups.items():
+        if lookup.error:
+            text = f"cannot resolve peer {peer}: {lookup.error}; the agent keeps trying. If the name is wrong"
+            warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")
+    found = {peer: lookup.addresses for peer, lookup in lookups.items() if lookup.addresses}
+    refused = [] if settings.config.is_node else public_peers(found, settings.config.trusted)
+    # Only the agent knows whether systemd has passed it a password.
+    if refused and not any(running_agent.key_fingerprints()):
+        warn(NEEDS_PASSWORD.format(abridged_set(refused)))
 
 
 def _warn_about_docker(settings: Settings, args: LaunchArguments) -> None:

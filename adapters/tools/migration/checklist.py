@@ -8,13 +8,27 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Iterator
 
+from adapters.shared.command_line import Failure
+from adapters.shared.link_addresses import public_peers
 from adapters.shared.weave_net.report import OldReport
 from adapters.tools.migration import autostart, proxy_clients, units
 from adapters.tools.migration.router import Router
 from core.membership.migration import OldPeer
 from core.types import address_of
+from core.wording.lists import abridged_set
 
 FORCE = "--force"
+
+
+def check_addresses(report: OldReport) -> None:
+    """Refuse a network without a password whose hosts would not connect after the migration. Raises: Failure."""
+    addresses = {} if report.is_encrypted else {conn.host: [conn.host] for conn in report.connections}
+    if public := public_peers(addresses, report.trusted):
+        raise Failure(
+            "nothing was changed: without a password, weavenet connects only to private addresses, but Weave Net's "
+            f"hosts use {abridged_set(public)}. First launch Weave Net again on all hosts, either with the same "
+            "--password or, only if you control the network between them, with that network in --trusted-subnets"
+        )
 
 
 def risks(router: Router, report: OldReport, *, is_first: bool) -> Iterator[str]:

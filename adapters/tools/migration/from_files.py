@@ -17,7 +17,7 @@ from adapters.shared.command_line import Failure, show
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import OldReport, parse_report
-from adapters.tools.migration import autostart, interfaces, labels
+from adapters.tools.migration import autostart, checklist, interfaces, labels
 from adapters.tools.migration.host import cidrs_of, docker, is_agent_running, links, log
 from adapters.tools.migration.report_files import OldContainer, options_of
 from adapters.tools.migration.router import Router
@@ -30,6 +30,7 @@ from core.types import PeerName
 def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry: bool) -> int:
     """Mark what runs on this host, and print the launch; return the exit status. Raises: Failure, DockerError."""
     report = parse_report(json.loads(report_text))
+    checklist.check_addresses(report)
     if not is_dry:
         _refuse_beside_an_agent(report.port)
     # Without Docker no container could be adopted, so nothing may be removed either.

@@ -97,6 +97,7 @@ def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
         raise Failure("\n".join(problems))
     report = router.api.report()
     check_connections(report)
+    checklist.check_addresses(report)
     if report.is_encrypted and not router.password:
         raise Failure(f"Weave Net is encrypted, but its container {router.name} has no password that can be read")
     if is_first and (set(report.gateways) - {gateway_name(report)}):

@@ -28,12 +28,12 @@ def current_report():
     file = Path("/gateway/stopped")
     stopped = file.read_text().split() if file.exists() else []
     peers = [peer for peer in router["Peers"] if peer["NickName"] not in stopped]
-    links = [{"Name": peer["Name"], "Address": "192.0.2.9:6783", "Established": True} for peer in peers]
+    links = [{"Name": peer["Name"], "Address": "198.18.2.9:6783", "Established": True} for peer in peers]
     own = {"Name": options["--name"], "NickName": options["--nickname"]}
     origins = [own["Name"], *(peer["Name"] for peer in peers)]
     if Path("/gateway/split").exists():
         error = "IP allocation was seeded by different peers (received: [host4], ours: [host1 host2 host3])"
-        router["Connections"] = [{"Address": "192.0.2.4:6783", "State": "failed", "Info": error}]
+        router["Connections"] = [{"Address": "198.18.2.4:6783", "State": "failed", "Info": error}]
     dns = {**report["DNS"], "Entries": [entry for entry in entries if entry["Origin"] in origins]}
     return {**report, "Router": {**router, **own, "Peers": [*peers, {**own, "Connections": links}]}, "DNS": dns}
 

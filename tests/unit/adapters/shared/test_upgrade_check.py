@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import ast
 import socket
-import sys
+import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import debian_package
 import pytest
 
 from adapters.shared import upgrade_check
-from adapters.shared.upgrade_check import refusal
+from adapters.shared.upgrade_check import Successor, refusal
 from core.facts.keys import home_key, peer_key
 from core.facts.types import HomeRecord, PeerRecord, put
 from core.mesh.connections import oldest_peer
@@ -38,7 +38,28 @@ def control(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def agent(control: Path) -> Iterator[FakeServer]:
     with listening(control) as server:
         server.responses["GET /version"] = "0.17.0"
+        server.responses["GET /peers"] = {"Router": {"Encryption": True}}
         yield server
+
+
+def check(control: Path, successor: Successor | None = None) -> str:
+    """Return the remarks and the refusal."""
+    remarks: list[str] = []
+    text = refusal(str(control), successor or Successor(NEW), remarks.append)
+    return "".join((*remarks, text))
+
+
+def without_password(
+    agent: FakeServer, *, link: str = "10.0.0.2:6783", target: str = "host1", option: str = ""
+) -> None:
+    links = [{"Name": "02:00:00:00:00:02", "NickName": "vps", "Address": link}]
+    router = {"Encryption": False, "Connections": [], "Targets": [target], "Peers": [{"Connections": links}]}
+    agent.responses["GET /peers"] = {"Version": "0.17.0", "Router": router}
+    agent.responses["GET /report"] = {
+        "Router": {"TrustedSubnets": ["192.0.2.0/24"]},
+        "Configuration": {"Options": [option]},
+    }
+    members(agent)
 
 
 def members(agent: FakeServer, *hosts: tuple[str, str, str]) -> None:
@@ -47,16 +68,16 @@ def members(agent: FakeServer, *hosts: tuple[str, str, str]) -> None:
 
 
 def test_nothing_is_cut_without_an_agent(control: Path) -> None:
-    assert refusal(str(control), NEW) == ""
+    assert check(control) == ""
     with socket.socket(socket.AF_UNIX) as of_killed_agent:
         of_killed_agent.bind(str(control))
-        assert refusal(str(control), NEW) == ""
+        assert check(control) == ""
 
 
 @pytest.mark.parametrize(("route", "version"), [("/version", "0.16.0"), ("/version", "0.9.0"), ("/report", "0.1.0\n")])
 def test_older_agent_is_not_replaced(agent: FakeServer, control: Path, route: str, version: str) -> None:
     agent.responses = {f"GET {route}": version}
-    text = refusal(str(control), NEW)
+    text = check(control)
     assert f"This host runs {version.strip()}, and 9.0.0 can take over only from 0.17.0" in text
     assert "First upgrade this host and all others to 0.17.0" in text
     assert "commit f90b59e2" in text
@@ -66,16 +87,16 @@ def test_older_agent_is_not_replaced(agent: FakeServer, control: Path, route: st
 @pytest.mark.parametrize("version", ["0.17.0", "0.17.1", "0.100.0", "1.0.0", "10.0.0"])
 def test_supported_members_pass(agent: FakeServer, control: Path, version: str) -> None:
     members(agent, ("on", version, "connected"), ("off", version, "not connected"))
-    assert refusal(str(control), NEW) == ""
+    assert check(control) == ""
 
 
 def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeServer, control: Path) -> None:
     members(agent, ("on", "0.16.0", "connected"), ("new", "0.17.0", "connected"))
-    text = refusal(str(control), NEW)
+    text = check(control)
     assert "before 0.17.0: on (0.16.0)." in text
     assert "rmpeer" not in text
     members(agent, ("off", "0.9.0", "not connected"))
-    text = refusal(str(control), NEW)
+    text = check(control)
     assert "before 0.17.0: off (0.9.0)." in text
     assert "'weave rmpeer NAME'" in text
     assert "'weave forget' has separated them" in text
@@ -83,23 +104,23 @@ def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeSe
 
 def test_hosts_that_are_no_members_do_not_block(agent: FakeServer, control: Path) -> None:
     members(agent, ("stolen", "0.16.0", "revoked"), ("stranger", "0.16.0", "not admitted"))
-    assert refusal(str(control), NEW) == ""
+    assert check(control) == ""
 
 
 def test_restart_of_the_same_version_cuts_nothing_more(agent: FakeServer, control: Path) -> None:
     members(agent, ("off", "0.16.0", "not connected"))
-    assert refusal(str(control), "0.17.0") == ""
+    assert check(control, Successor("0.17.0")) == ""
 
 
 def test_list_of_hosts_is_limited_and_printable(agent: FakeServer, control: Path) -> None:
     members(agent, *((f"h{number}\x1b[2J\n", "0.16.0", "connected") for number in range(12)))
-    assert "h8[2J (0.16.0), h9[2J (0.16.0) and 2 more." in refusal(str(control), NEW)
+    assert "h8[2J (0.16.0), h9[2J (0.16.0) and 2 more." in check(control)
 
 
 @pytest.mark.parametrize("response", [Refusal(503, "busy"), Refusal(404, ""), "not JSON"])
 def test_agent_that_cannot_be_asked_is_not_replaced(agent: FakeServer, control: Path, response: object) -> None:
     agent.responses["GET /hosts"] = response
-    assert "cannot be asked what the upgrade would cut off" in refusal(str(control), NEW)
+    assert "cannot be asked what the upgrade would cut off" in check(control)
 
 
 def test_agent_that_hangs_is_not_replaced(control: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +128,7 @@ def test_agent_that_hangs_is_not_replaced(control: Path, monkeypatch: pytest.Mon
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(control))
         listener.listen()
-        text = refusal(str(control), NEW)
+        text = check(control)
     assert "no response within" in text
     assert ACCEPT in text
 
@@ -118,7 +139,7 @@ def test_agent_that_closes_the_connection_is_not_taken_for_a_stopped_one(control
         listener.listen()
         agent = threading.Thread(target=lambda: listener.accept()[0].close(), daemon=True)
         agent.start()
-        text = refusal(str(control), NEW)
+        text = check(control)
         agent.join()
     assert "cannot be asked what the upgrade would cut off" in text
 
@@ -126,18 +147,63 @@ def test_agent_that_closes_the_connection_is_not_taken_for_a_stopped_one(control
 def test_check_understands_the_routes_of_a_real_agent(control: Path) -> None:
     host = healthy_host()
     with serving(host, control.parent):
-        assert refusal(str(control), NEW) == ""
+        assert check(control) == ""
     old = [put(peer_key(), PeerRecord("attic", "0.12.0", 6783, 0)), put(home_key(), HomeRecord("10.32.0.0/24", ""))]
     host.process(host.book.hears(1, Deltas((Store().write(Origin(PeerName("02:00:00:00:00:0c"), 1), old),))))
     with serving(host, control.parent):
-        assert "could not return, because they last ran a release before 0.17.0: attic (0.12.0)." in refusal(
-            str(control), NEW
-        )
+        assert "could not return, because they last ran a release before 0.17.0: attic (0.12.0)." in check(control)
 
 
-def test_module_needs_only_the_standard_library_and_agrees_with_the_agent() -> None:
-    nodes = list(ast.walk(ast.parse(Path(upgrade_check.__file__).read_text())))
-    modules = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
-    modules += (str(node.module) for node in nodes if isinstance(node, ast.ImportFrom))
-    assert {module.partition(".")[0] for module in modules} <= sys.stdlib_module_names
+@pytest.mark.parametrize(
+    ("settings", "named"),
+    [
+        ({}, ""),
+        ({"link": "203.0.113.2:41000"}, "vps (203.0.113.2)"),
+        ({"link": "[2001:db8:7::2]:6783"}, "vps (2001:db8:7::2)"),
+        ({"link": "[fe80::2%999]:6783"}, ""),
+        ({"link": "192.0.2.2:6783"}, ""),
+        ({"link": "203.0.113.2:6783", "option": "--node=n1", "target": "203.0.113.2:6783"}, ""),
+        ({"link": "203.0.113.2:6783", "option": "--node=n1"}, "vps (203.0.113.2)"),
+        ({"target": "203.0.113.3"}, "203.0.113.3"),
+        ({"target": "2001:db8:7::3"}, "2001:db8:7::3"),
+    ],
+)
+def test_public_links_and_targets_need_a_password(
+    agent: FakeServer, control: Path, settings: dict[str, str], named: str
+) -> None:
+    without_password(agent, **settings)
+    text = check(control)
+    assert f"would be cut off from {named}." in text if named else text == ""
+    assert check(control, Successor(NEW, has_password=True)) == ""
+    assert check(control, Successor(NEW, trusted=("0.0.0.0/0", "::/0"))) == ""
+
+
+def test_absent_members_are_named_but_refuse_nothing(agent: FakeServer, control: Path) -> None:
+    without_password(agent)
+    members(agent, ("off", "0.17.0", "not connected"))
+    assert check(control) == "members that are not connected were not examined for public addresses: off (0.17.0)"
+
+
+def test_target_that_is_refused_already_does_not_block_a_change(agent: FakeServer, control: Path) -> None:
+    without_password(agent, target="203.0.113.3")
+    assert check(control, Successor("0.17.0", trusted=())) == ""
+
+
+def test_encryption_is_not_turned_off_under_a_public_link(agent: FakeServer, control: Path) -> None:
+    without_password(agent, link="203.0.113.2:6783")
+    agent.responses["GET /peers"]["Router"]["Encryption"] = True
+    assert check(control) == ""
+    assert "Keep the password" in check(control, Successor("0.17.0", has_password=False))
+
+
+def test_preinst_carries_all_that_the_check_needs(agent: FakeServer, control: Path, tmp_path: Path) -> None:
+    without_password(agent, link="203.0.113.2:6783")
+    (script := tmp_path / "preinst").write_text(debian_package.maintainer_script("preinst", NEW))
+    environment = {"PATH": "/usr/bin:/bin", "WEAVE_RUNTIME_DIR": str(control.parent), "TMPDIR": str(tmp_path)}
+    result = subprocess.run(("sh", script, "upgrade"), env=environment, capture_output=True, text=True)
+    assert (result.returncode, "cut off from vps (203.0.113.2)" in result.stderr) == (1, True), result.stderr
+    assert list(tmp_path.iterdir()) == [script]
+
+
+def test_check_agrees_with_the_agent_on_the_oldest_release() -> None:
     assert (upgrade_check.OLDEST, upgrade_check.OLDEST_COMMIT) == (oldest_peer.OLDEST, PREVIOUS)
