@@ -34,11 +34,6 @@ from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 
-PASSWORD_LOST = alarm(
-    Problem.PASSWORD_LOST,
-    "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join",
-    "run 'weave set-password' with the password, or stop and launch again without it to confirm the change",
-)
 PLUGIN_OFF = warning(
     Problem.DOCKER_PLUGIN_OFF,
     "containers",
@@ -57,9 +52,7 @@ class Configuration(AgentPart):
         self._is_in_sync = is_in_sync
         self._log = log
         self._has_new_peers = False
-        is_lost = start.saved is not None and self._after_start(start.saved).encryption is Encryption.LOST
         self._alarms = [alarm(Problem.CONFIGURATION, text) for text in start.alarms]
-        self._alarms += [PASSWORD_LOST] if is_lost else []
 
     def launch_warnings(self) -> str:
         """Return the warnings for the launching command to print, each preceded by a newline."""
@@ -84,6 +77,7 @@ class Configuration(AgentPart):
         options = ["<redacted>" if resembles_token(arg) else arg for arg in options]
         variables = {name: os.environ[name] for name in VARIABLES if name in os.environ}
         source = "none" if start.key is None else "saved key" if start.saves_key else "supplied at every start"
+        source = "generated for the cluster" if start.settings.config.is_password_generated else source
         lines = [("Service", "configuration"), ("Options", _one_line(options) or "none")]
         if variables:
             lines.append(("Environment", _one_line(f"{name}={value}" for name, value in variables.items())))
@@ -136,7 +130,7 @@ class Configuration(AgentPart):
         saved = replace(saved, launch=start.trial or saved.launch)
         if start.requires_encryption and start.key is not None:
             saved = replace(saved, encryption=Encryption.REQUIRED)
-        saved = saved.after_start(start.key, is_saved=start.saves_key, is_new_launch=start.is_new_launch)
+        saved = saved.after_start(start.key, is_saved=start.saves_key)
         if start.is_standalone:
             return replace(saved, launch=None, has_new_peers=False)
         return replace(saved, has_new_peers=not start.settings.config.resume)

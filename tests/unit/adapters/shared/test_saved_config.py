@@ -103,20 +103,24 @@ def test_a_container_that_does_not_start_leaves_the_previous_key(data: Path) -> 
 
 
 @pytest.mark.parametrize(
-    ("before", "key", "is_new_launch", "after"),
+    ("before", "key", "after"),
     [
-        (Encryption.OPTIONAL, KEY, True, Encryption.EXPECTED),
-        (Encryption.REQUIRED, OTHER_KEY + KEY, False, Encryption.REQUIRED),
-        (Encryption.REQUIRED, NO_KEY + KEY, False, Encryption.OPTIONAL),
-        (Encryption.OPTIONAL, None, True, Encryption.OPTIONAL),
-        (Encryption.EXPECTED, None, True, Encryption.LOST),
-        (Encryption.LOST, None, False, Encryption.LOST),
-        (Encryption.LOST, None, True, Encryption.OPTIONAL),
+        (Encryption.OPTIONAL, KEY, Encryption.EXPECTED),
+        (Encryption.REQUIRED, OTHER_KEY + KEY, Encryption.REQUIRED),
+        (Encryption.REQUIRED, NO_KEY + KEY, Encryption.OPTIONAL),
+        (Encryption.OPTIONAL, None, Encryption.OPTIONAL),
     ],
 )
 def test_encryption_state_after_a_start_depends_on_the_key_and_previous_state(
-    before: Encryption, key: bytes | None, *, is_new_launch: bool, after: Encryption
+    before: Encryption, key: bytes | None, after: Encryption
 ) -> None:
-    assert (
-        SavedConfig(encryption=before).after_start(key, is_saved=True, is_new_launch=is_new_launch).encryption is after
-    )
+    assert SavedConfig(encryption=before).after_start(key, is_saved=True).encryption is after
+
+
+def test_host_that_an_earlier_release_has_relaunched_without_its_password_stays_unencrypted(tmp_path: Path) -> None:
+    saved_config.update(tmp_path, lambda _: SavedConfig(Launch(["host1"], [], {}, "/", has_key=False, resume=False)))
+    file = tmp_path / "config.json"
+    file.write_text(file.read_text().replace('"optional"', '"lost"'))
+    assert '"lost"' in file.read_text()
+    saved = saved_config.load(tmp_path)
+    assert (saved.encryption, saved.damage, saved.launch and saved.launch.words) == (Encryption.OPTIONAL, "", ["host1"])

@@ -13,12 +13,11 @@ from typing import Any
 import pytest
 
 from adapters.agent.lifecycle import configuration
-from adapters.agent.lifecycle.configuration import PASSWORD_LOST, PLUGIN_OFF, Configuration
+from adapters.agent.lifecycle.configuration import PLUGIN_OFF, Configuration
 from adapters.agent.lifecycle.startup import Start
 from adapters.shared import saved_config
 from adapters.shared.options.settings import parse
 from adapters.shared.saved_config import Encryption, Launch
-from tests.support.problems import problem_text
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.agent.running_parts import running
@@ -55,14 +54,6 @@ def test_options_of_weave_set_are_passed_to_the_unit_without_a_supplied_key(
     asyncio.run(start(tmp_path, key=KEY, saves_key=saves_key, trial=trial).run())
     assert "--mtu=1300" in (saved_config.UNIT_DIRECTORY / saved_config.UNIT_LAUNCH).read_text()
     assert (saved_config.UNIT_DIRECTORY / saved_config.UNIT_KEY).exists() == saves_key
-
-
-def test_lost_password_raises_an_alarm_until_a_second_launch_confirms_it(tmp_path: Path) -> None:
-    asyncio.run(start(tmp_path, key=KEY).run())
-    for is_new_launch, alarm in ((True, PASSWORD_LOST.text), (False, PASSWORD_LOST.text), (True, "")):
-        part = start(tmp_path, is_new_launch=is_new_launch)
-        asyncio.run(part.run())
-        assert problem_text(part) == alarm
 
 
 @pytest.mark.parametrize("is_in_sync", [False, True])

@@ -92,9 +92,10 @@ def test_a_saved_token_is_checked_if_its_key_was_lost(launch: Launcher, tmp_path
     assert launch(password="another").token_password == ""
 
 
-def test_launch_without_resume_does_not_reuse_a_saved_password(launch: Launcher) -> None:
-    launch(password="secret")
-    assert launch().key is None
+def test_launch_without_resume_keeps_a_saved_password(launch: Launcher) -> None:
+    key = launch(password="secret").key
+    assert key is not None
+    assert launch().key == key
 
 
 def test_secure_option_with_peers_refuses_to_generate_a_password(launch: Launcher) -> None:
@@ -149,6 +150,7 @@ def join_file(tmp_path: Path, command: str) -> list[str]:
     "command",
     [
         "weave launch --network-range=172.30.0.0/16 --mtu=1300 --join TOKEN\n",
+        "echo TOKEN | sudo weave launch --network-range=172.30.0.0/16 --mtu=1300 --join-file /dev/stdin\n",
         "# weave launch --port=1\r\nsudo weave launch --network-range 172.30.0.0/16 \\\r\n  --join TOKEN -mtu 1300\r\n",
         "ssh host2 'weave launch --network-range=172.30.0.0/16\n--mtu=1300 --no-dns --join TOKEN'",
     ],

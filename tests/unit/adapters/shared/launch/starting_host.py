@@ -21,7 +21,6 @@ from adapters.shared.command_line import Failure
 from adapters.shared.join_token import encode
 from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.options import settings
-from tests.support.problems import problem_text
 
 TOKEN = encode("secret", "host1")
 REFUSALS = (Failure, LaunchError, password.PasswordError)
@@ -36,7 +35,6 @@ class StartingHost:
         self.default, self.own, self.runtime = root / "data", root / "own", root / "run"
         self.data = self.default
         """The data directory of the last agent."""
-        self.alarm = ""
         self._is_inside = False
         for module, name, value in (
             (saved_config, "UNIT_DIRECTORY", root / "etc"),
@@ -128,5 +126,4 @@ class StartingHost:
         if start.saved is not None:
             configuration._has_new_peers = configuration._update(configuration._after_start)
             configuration._confirm_peers()
-        self.alarm = problem_text(configuration)
         return start

@@ -5,7 +5,6 @@ Each cell has the key, and then what remains of the first launch:
     S  the key of the first launch      o  its option
     N  another key                      p  its peer
     -  unencrypted                      r  the agent resumes, with the peers in its journal
-    !  unencrypted, with an alarm
     refused
 """
 
@@ -56,12 +55,12 @@ daemon own     open        nothing    -       -opr    -pr     N      N       -  
 daemon own     open        no-journal -       -opr    -pr     N      N       -       -pr     -       -       -pr
 daemon own     open        unmounted  -       refused refused N      N       -       -r      -       -       -r
 daemon default open        damaged    -       refused -r      N      N       -       -r      -       -       -r
-daemon default password    nothing    !       Sopr    Spr     N      N       !       Spr     !       S       Spr
-daemon own     password    nothing    !       Sopr    Spr     N      N       !       Spr     !       S       Spr
-daemon own     password    no-journal !       Sopr    Spr     N      N       !       Spr     !       S       Spr
-daemon own     password    unmounted  !       refused refused N      N       !       refused !       refused refused
-daemon default password    damaged    !       refused Sr      N      N       !       Sr      !       S       Sr
-daemon default password    no-key     !       refused refused N      N       !       refused !       refused refused
+daemon default password    nothing    S       Sopr    Spr     N      N       S       Spr     S       S       Spr
+daemon own     password    nothing    S       Sopr    Spr     N      N       S       Spr     S       S       Spr
+daemon own     password    no-journal S       Sopr    Spr     N      N       S       Spr     S       S       Spr
+daemon own     password    unmounted  refused refused refused N      N       refused refused refused refused refused
+daemon default password    damaged    S       refused Sr      N      N       S       Sr      S       S       Sr
+daemon default password    no-key     refused refused refused N      N       refused refused refused refused refused
 daemon default secure      nothing    S       Sor     Sr      N      S       S       Sr      S       S       Sr
 daemon default join        nothing    S       Sopr    Spr     N      S       S       Spr     S       S       Spr
 daemon own     join        nothing    S       Sopr    Spr     N      S       S       Spr     S       S       Spr
@@ -69,22 +68,22 @@ daemon own     join        no-journal S       Sopr    Spr     N      S       S  
 daemon own     join        unmounted  refused refused refused N      refused refused refused refused refused refused
 daemon default join        damaged    S       refused Sr      N      S       S       Sr      S       S       Sr
 daemon default join        no-key     refused refused refused N      refused refused refused refused refused refused
-daemon default agent       nothing    !       refused refused N      N       !       refused !       refused refused
-daemon own     agent       nothing    !       refused refused N      N       !       refused !       refused refused
-daemon own     agent       no-journal !       refused refused N      N       !       refused !       refused refused
-daemon own     agent       unmounted  !       refused refused N      N       !       refused !       refused refused
-daemon default agent       damaged    !       refused refused N      N       !       refused !       refused refused
+daemon default agent       nothing    refused refused refused N      N       refused refused refused refused refused
+daemon own     agent       nothing    refused refused refused N      N       refused refused refused refused refused
+daemon own     agent       no-journal refused refused refused N      N       refused refused refused refused refused
+daemon own     agent       unmounted  refused refused refused N      N       refused refused refused refused refused
+daemon default agent       damaged    refused refused refused N      N       refused refused refused refused refused
 unit   default open        nothing    -       -opr    -pr     N      N       -       -pr     -       -opr    -opr
 unit   own     open        nothing    -       -opr    -pr     N      N       -       -pr     -       -opr    -opr
 unit   own     open        no-journal -       -opr    -pr     N      N       -       -pr     -       -opr    -opr
 unit   own     open        unmounted  -       -opr    -pr     N      N       -       -pr     -       -opr    -opr
 unit   default open        damaged    -       -opr    -pr     N      N       -       -pr     -       -opr    -opr
-unit   default password    nothing    !       Sopr    Spr     N      N       !       Spr     !       Sopr    Sopr
-unit   own     password    nothing    !       Sopr    Spr     N      N       !       Spr     !       Sopr    Sopr
-unit   own     password    no-journal !       Sopr    Spr     N      N       !       Spr     !       Sopr    Sopr
-unit   own     password    unmounted  !       Sopr    Spr     N      N       !       Spr     !       Sopr    Sopr
-unit   default password    damaged    !       Sopr    Spr     N      N       !       Spr     !       Sopr    Sopr
-unit   default password    no-key     !       refused refused N      N       !       refused !       refused refused
+unit   default password    nothing    S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
+unit   own     password    nothing    S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
+unit   own     password    no-journal S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
+unit   own     password    unmounted  S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
+unit   default password    damaged    S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
+unit   default password    no-key     refused refused refused N      N       refused refused refused refused refused
 unit   default secure      nothing    S       Sor     Sr      N      S       S       Sr      S       Sor     Sor
 unit   default join        nothing    S       Sopr    Spr     N      S       S       Spr     S       Sopr    Sopr
 unit   own     join        nothing    S       Sopr    Spr     N      S       S       Spr     S       Sopr    Sopr
@@ -97,8 +96,8 @@ unit   own     file-passwd nothing    S       Sopr    Spr     N      N       S  
 unit   own     file-passwd no-journal S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
 unit   own     file-passwd unmounted  S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
 unit   default file-passwd damaged    S       Sopr    Spr     N      N       S       Spr     S       Sopr    Sopr
-unit   default file-passwd no-file    !       refused refused N      N       !       refused !       refused refused
-unit   own     file-passwd no-file    !       refused refused N      N       !       refused !       refused refused
+unit   default file-passwd no-file    refused refused refused N      N       refused refused refused refused refused
+unit   own     file-passwd no-file    refused refused refused N      N       refused refused refused refused refused
 unit   default file-join   nothing    Sp      Sopr    Spr     Np     Sp      Sp      Spr     Sp      Sopr    Sp
 unit   own     file-join   nothing    Sp      Sopr    Spr     Np     Sp      Sp      Spr     Sp      Sopr    Sp
 unit   own     file-join   no-journal Sp      Sopr    Spr     Np     Sp      Sp      Spr     Sp      Sopr    Sp
@@ -118,7 +117,7 @@ def outcome(host: StartingHost, directory: str, first: str, mishap: str, start: 
         after = STARTS[start](host)
     except REFUSALS:
         return "refused"
-    key = ("!" if host.alarm else "-") if after.key is None else "S" if after.key == before.key else "N"
+    key = "-" if after.key is None else "S" if after.key == before.key else "N"
     config = after.settings.config
     return key + "o" * (config.nickname == "shop") + "p" * ("host1" in config.targets) + "r" * config.resume
 
