@@ -37,6 +37,8 @@ CARRIED_OVER = (
     *("WEAVE_METRICS_ADDR", "WEAVE_STATUS_ADDR"),
 )
 SECRET = "weave-passwd"
+GENERATED = "weavenet-generated"
+"""The manifest's empty Secret. A migrated cluster generates no password, so it stays empty."""
 PASSWORD_KEYS = {"WEAVE_PASSWORD": "weave-passwd", "WEAVE_OLD_PASSWORD": "weave-old-passwd"}
 REQUIRED_PASSWORD = {"name": "WEAVE_PASSWORD", "valueFrom": {"secretKeyRef": {"name": SECRET, "key": SECRET}}}
 """Unlike the manifest's reference it is not optional, so a lost Secret cannot turn encryption off."""
@@ -189,6 +191,7 @@ def abort() -> None:
     if json.loads(record["data"]["role"]):
         kubectl("patch", "clusterrole", NAME, "--type=merge", "-p", record["data"]["role"])
     kubectl("delete", "configmap", INSTALLED, "--ignore-not-found")
+    kubectl("delete", "secret", GENERATED, "--ignore-not-found")
     if record["data"].get("secret-created"):
         kubectl("delete", "secret", SECRET, "--ignore-not-found")
     remove_migration()
@@ -300,7 +303,7 @@ def read_manifest(path: str) -> list[Json]:
     ours = daemon_set_in(objects)
     if ours is None or not variable_of(container_of(ours), "WEAVE_MIGRATION"):
         raise Failure(f"{path} is not the manifest of weavenet 0.7.0 or later")
-    if any(item["kind"] == "Secret" for item in objects):
+    if any(item["kind"] == "Secret" and (name_of(item) != GENERATED or item.get("data")) for item in objects):
         raise Failure(f"remove the Secret from {path}: Weave Net's password is carried over; create others yourself")
     return objects
 
@@ -562,6 +565,7 @@ def write_manifest(daemon_set: Json, path: Path) -> Path:
     # Other labels and annotations are those of the server, or of the tool that installed Weave Net.
     metadata = {"name": NAME, "labels": {"name": NAME}}
     objects = [resource("v1", "ConfigMap", INSTALLED), {**resource("v1", "ConfigMap", NAME), "metadata": metadata}]
+    objects.append(resource("v1", "Secret", GENERATED))
     kinds = "serviceaccount,clusterrole,clusterrolebinding,role,rolebinding"
     for item in (*json.loads(kubectl("get", kinds, NAME, "-o", "json"))["items"], daemon_set):
         fields = {key: value for key, value in item.items() if key not in ("metadata", "status", "secrets")}

@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -19,9 +20,7 @@ from tests.support.namespace_machine import eventually
 
 MANIFEST = Path(__file__).parents[2] / "packaging" / "kubernetes" / "weavenet.yaml"
 SYSTEM = ("--namespace=kube-system",)
-DAEMON_SET_WATCHES = re.compile(
-    r'^apiserver_longrunning.*resource="daemonsets",scope="(\w+)".*verb="WATCH".* (\d+)$', re.MULTILINE
-)
+WATCHES = re.compile(r'^apiserver_longrunning.*[{,]resource="(\w+)",scope="(\w+)".*verb="WATCH".* (\d+)$', re.MULTILINE)
 AGENT_PODS = ("-l", "name=weave-net", *SYSTEM)
 
 
@@ -54,7 +53,9 @@ class NetworkedCluster(Cluster):
 
     def wait_for_watches(self) -> None:
         """Wait until all agents watch their DaemonSet, which takes about 30 seconds after an API server outage."""
-        eventually(lambda: self._count_watches() >= len(self.get("nodes")), "all agents watch their DaemonSet")
+        eventually(
+            lambda: self._count_watches("daemonsets") >= len(self.get("nodes")), "all agents watch their DaemonSet"
+        )
 
     def update(self, at_once: int | str = "100%") -> None:
         """Roll out new agents, `at_once` at a time, and wait until they are ready."""
@@ -75,6 +76,8 @@ class NetworkedCluster(Cluster):
             "--from-literal=weave-passwd=only-for-the-tests-of-this-cluster",
             "--from-literal=weave-old-passwd=none",
         )
+        # After an outage of the API server, a kubelet would start the new pod from its cache, without the Secret.
+        eventually(lambda: self._count_watches("secrets") >= len(self.get("nodes")), "all kubelets watch the Secret")
         self.kubectl("create", "secret", "generic", "weave-passwd", *values, *SYSTEM)
         self.update(at_once=1)
         try:
@@ -83,6 +86,16 @@ class NetworkedCluster(Cluster):
             for node in self._node_names():
                 error.add_note(self.weave(node, "status") + self.weave(node, "status", "connections"))
             raise
+
+    def refusal_of_outsider(self, address: str) -> str:
+        """Launch an agent without a password beside the control plane, and return why a node refuses it."""
+        weave = str(Path(sys.executable).with_name("weave"))
+        self.head.run(weave, "launch", "--no-restart", "--docker-api=", "--no-dns", "--name=7e:00:00:00:00:09", address)
+        try:
+            eventually(lambda: "password" in self.head.run(weave, "status", "connections"), "the refusal")
+            return self.head.run(weave, "status", "connections")
+        finally:
+            self.head.run(weave, "reset", "--force")
 
     def is_encrypted(self) -> bool:
         """Return whether every node has an encrypted connection to every other node."""
@@ -204,10 +217,10 @@ class NetworkedCluster(Cluster):
     def _node_names(self) -> list[str]:
         return [item["metadata"]["name"] for item in self.get("nodes")]
 
-    def _count_watches(self) -> int:
-        """Return the number of watches on individual DaemonSets, which excludes the controllers' cluster-wide ones."""
-        counts = DAEMON_SET_WATCHES.findall(self.kubectl("get", "--raw", "/metrics"))
-        return sum(int(number) for scope, number in counts if scope != "cluster")
+    def _count_watches(self, resource: str) -> int:
+        """Return the number of watches on individual objects, which excludes the controllers' cluster-wide ones."""
+        counts = WATCHES.findall(self.kubectl("get", "--raw", "/metrics"))
+        return sum(int(number) for kind, scope, number in counts if kind == resource and scope != "cluster")
 
     def _has_exited(self, name: str) -> bool:
         """Return whether all processes of an agent's pod have exited."""

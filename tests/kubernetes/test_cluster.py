@@ -66,6 +66,17 @@ def test_applying_the_manifest_makes_every_node_ready(network: NetworkedCluster)
     assert network.kubectl("diff", "-f", "-", text=network.manifest) == "", "the server has changed the manifest"
 
 
+def test_new_cluster_has_generated_a_password_that_keeps_other_machines_out(network: NetworkedCluster) -> None:
+    assert network.kubectl("get", "secret", "weavenet-generated", "-o", "jsonpath={.data.password}", *SYSTEM)
+    assert "established" not in network.refusal_of_outsider(address_of(ONE))
+    eventually(
+        lambda: network.weave(ONE, "status", "connections").count("unencrypted fastdp") == 2, "the fast datapath"
+    )
+    account = "--as=system:serviceaccount:kube-system:weave-net"
+    for request in ("create secrets", "list secrets", "get secrets/weave-passwd"):
+        assert network.kubectl("auth", "can-i", *request.split(), account, *SYSTEM, is_sure=False).strip() != "yes"
+
+
 def test_network_unavailable_condition_set_by_a_cloud_is_cleared_again(network: NetworkedCluster) -> None:
     (node,) = network.get("nodes", f"--field-selector=metadata.name={THREE}")
     (condition,) = (item for item in node["status"]["conditions"] if item["type"] == "NetworkUnavailable")
@@ -189,7 +200,9 @@ def test_example_overlay_sets_the_image_the_range_and_the_password(network: Netw
     file = overlay / "kustomization.yaml"
     file.write_text(file.read_text().replace(PODS, "10.42.0.0/16"))
     output = network.kubectl("apply", "--dry-run=server", "-k", str(overlay), "-o", "json")
-    objects = {item["kind"]: item for item in json.loads(output)["items"]}
+    objects = {
+        item["kind"]: item for item in json.loads(output)["items"] if item["metadata"]["name"] != "weavenet-generated"
+    }
     (container,) = objects["DaemonSet"]["spec"]["template"]["spec"]["containers"]
     assert container["image"] == "registry.example.com/weave:VERSION"
     assert {"name": "IPALLOC_RANGE", "value": "10.42.0.0/16"} in container["env"]

@@ -52,8 +52,7 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
     `discard` removes the journal and the kernel objects. Call this before the event loop starts. Raises: StartError.
     """
     options, data = settings.of(KubernetesOptions), settings.data
-    saved = None if options is None else _load(data)
-    if options is None or (known := saved or _membership_in_journal(data)) is None:
+    if options is None or (known := known_membership(data)) is None:
         return settings, ""
     access, warning = load_api_access(options, os.environ), ""
     try:
@@ -71,10 +70,15 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
             _save(data, known.joined(cluster, access.fingerprint()))
         except OSError as error:
             raise StartError(f"cannot discard the state of this node's previous cluster: {error}") from error
-    elif saved is None:
+    elif _load(data) is None:
         # The journal is about to be updated with whatever cluster the API server reports.
         warning = _try_to_save(data, known) or warning
     return replace(settings, config=replace(settings.config, former_peers=known.former_peers)), warning
+
+
+def known_membership(data: Path) -> ClusterMembership | None:
+    """Return the cluster in which this node has last run; None if there is none."""
+    return _load(data) or _membership_in_journal(data)
 
 
 class ClusterChange(AgentPart):

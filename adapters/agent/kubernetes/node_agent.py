@@ -23,6 +23,7 @@ from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, meta
 from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
 from adapters.agent.kubernetes.api_objects import (
     CONFIG_HASH,
+    MARK_REASON,
     NETWORK,
     Node,
     has_host_port,
@@ -301,7 +302,7 @@ class NodeAgent(AgentPart):
             condition = {
                 "type": NETWORK,
                 "status": "False",
-                "reason": "WeaveIsUp",
+                "reason": MARK_REASON,
                 "message": "weavenet runs on this node",
                 "lastHeartbeatTime": now,
                 "lastTransitionTime": now,

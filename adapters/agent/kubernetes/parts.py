@@ -7,6 +7,7 @@ import os
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.cluster_change import ClusterChange
 from adapters.agent.kubernetes.cni_config_writer import NetworkConfigWriter
+from adapters.agent.kubernetes.generated_password import SecretWatch
 from adapters.agent.kubernetes.node_agent import NodeAgent, SubmitCommand
 from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
@@ -28,6 +29,7 @@ def node_parts(
     return [
         node,
         ClusterChange(settings.data, node.access, node.cluster_identity, log),
+        SecretWatch(ApiClient(node.access), settings),
         plugins,
         NetworkConfigWriter(submit, connector, options.expose, plugins.offer, log),
         ServiceRanges(ApiClient(node.access), () if universe is None else tuple(map(str, universe.parts)), os.environ),

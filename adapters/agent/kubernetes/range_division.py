@@ -14,13 +14,14 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 
-from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, pause
+from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, metadata_of, pause
 from core.config import WEAVE_NET
 from core.ipam.ring.bootstrap import NAMES_MAX
 from core.log_level import LogLevel, WriteLog
 
 NAMESPACE, NAME = "kube-system", "weave-net"
 CONFIG_MAPS_PATH = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
+WEAVE_NET_PEERS = "kube-peers.weave.works/peers"
 CONFLICT = 409
 """The HTTP status code if an object has changed since it was read, or already exists."""
 TRIES_MAX = 5
@@ -149,6 +150,12 @@ async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tupl
         else:
             return names
     raise ApiError(f"ConfigMap {NAMESPACE}/{NAME} changes all the time")
+
+
+async def is_in_use(client: ApiClient) -> bool:
+    """Return whether any agent has stored a division, or Weave Net its peers. Raises: ApiError."""
+    stored = await _read(client) or {}
+    return bool(stored.get("data")) or WEAVE_NET_PEERS in (metadata_of(stored).get("annotations") or ())
 
 
 async def _read(client: ApiClient) -> Json | None:

@@ -48,6 +48,8 @@ class FakeApiServer:
         self.page_size = 2
         self.config_map: Json | None = None
         """The only ConfigMap that this server supports, `kube-system/weave-net`."""
+        self.secret: Json | None = None
+        """The only Secret, `kube-system/weavenet-generated`."""
         self._changes: dict[str, list[Json]] = {name: [] for name in self.lists}
         self._changed = asyncio.Condition()
         self._watching: list[str] = []
@@ -94,7 +96,9 @@ class FakeApiServer:
             return web.json_response({"kind": "Node"})
         resource = request.path.rpartition("/")[2]
         if resource == "weave-net" or (resource, request.method) == ("configmaps", "POST"):
-            return await self._config_map(request)
+            return await self._object(request, "config_map")
+        if resource == "weavenet-generated":
+            return await self._object(request, "secret")
         if resource not in self.lists:
             return web.json_response({"kind": "Status", "code": 404, "message": "not found"}, status=404)
         if request.query.get("watch"):
@@ -105,19 +109,20 @@ class FakeApiServer:
         meta = {**self.lists[resource]["metadata"], **({"continue": str(end)} if end < len(items) else {})}
         return web.json_response({"kind": "List", "metadata": meta, "items": items[begin:end]})
 
-    async def _config_map(self, request: web.Request) -> web.StreamResponse:
-        """Serve the ConfigMap with optimistic concurrency, like a real server: updates need the current version."""
-        item = self.config_map
+    async def _object(self, request: web.Request, attribute: str) -> web.StreamResponse:
+        """Serve an object with optimistic concurrency, like a real server: updates need the current version."""
+        text = await request.text()
+        item = getattr(self, attribute)
         if request.method == "GET":
             return web.json_response(item or {"message": "not found"}, status=404 if item is None else 200)
-        new = json.loads(await request.text())
+        new = json.loads(text)
         current_version, sent_version = (
             (config_map or {}).get("metadata", {}).get("resourceVersion") for config_map in (item, new)
         )
         if current_version != sent_version:
             return web.json_response({"message": "the object has been modified"}, status=409)
         new["metadata"] = {**new.get("metadata", {}), "resourceVersion": str(int(current_version or 0) + 1)}
-        self.config_map = new
+        setattr(self, attribute, new)
         return web.json_response(new, status=201 if request.method == "POST" else 200)
 
     async def _watch(self, request: web.Request, resource: str) -> web.StreamResponse:
