@@ -44,6 +44,7 @@ from core.config import Recovered
 from core.effects import Persist
 from core.events import Started
 from core.health.drop_counters import Counters
+from core.private_addresses import is_private
 from core.replica import Replica
 from core.types import ShortId, Ticket
 from crdt.fact import Delta, Origin
@@ -147,7 +148,7 @@ async def serve(port: int, directory: Path) -> None:
     status, kernel = StatusReader(replica, around, None, ()), KernelAccess(around, around)  # type: ignore[arg-type]  # a fake
     events, past = EventStream(LiveSource(replica, status, kernel)), HistoryRoutes(settings, status)
     page = WebUiRoutes(events, TopologyHistory.of(settings))
-    await HttpServer(settings, [page, past, StatusRoutes(status, kernel)], around).start()  # type: ignore[arg-type]
+    await HttpServer(settings, [page, past, StatusRoutes(status, kernel)], around, is_private).start()  # type: ignore[arg-type]
     number = 0
     while True:
         await asyncio.sleep(CHANGE_S)

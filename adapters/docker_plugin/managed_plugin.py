@@ -25,7 +25,7 @@ from adapters.shared.agent_process import MANAGED_PLUGIN
 from adapters.shared.children.environment import helper_environment
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.password import FD_OPTION, VARIABLE, PasswordError, split, to_pipe, without_passwords
-from core.defaults import CONTROL_SOCKET, METRICS_ADDRESS
+from core.defaults import CONTROL_SOCKET
 
 if TYPE_CHECKING:
     from adapters.shared.options.docker_plugin import PluginOptions
@@ -45,10 +45,9 @@ def agent_args(env: Mapping[str, str]) -> list[str]:
     # Imported lazily because it is slow, and Docker waits only 30 seconds for the driver.
     from adapters.shared.peer_name import derived_peer_name
 
-    # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. Metrics are served on all
-    # addresses, on the port that the status API uses on loopback by default.
-    args = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns"]
-    args += ["--status-addr=", "--metrics-addr", METRICS_ADDRESS]
+    # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. The default metrics address
+    # has the port that the status API uses on loopback by default.
+    args = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns", "--status-addr="]
     args += ["--log-level", env.get("LOG_LEVEL") or "info"]
     args += ["--name", derived_peer_name(DATA, HOST), "--nickname", nickname()]
     if env.get("IPALLOC_RANGE"):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from aiohttp import web
 from adapters.agent.http.cross_site import guarded, is_loopback, local_hostnames
 from adapters.agent.http.listener import PROBE_CONNECTIONS, PUBLIC_CONNECTIONS_MAX, ROOT_CONNECTIONS_MAX, HttpListener
 from adapters.agent.loop import Loop
-from adapters.agent.part import AgentPart, Audience, Route, Row
+from adapters.agent.part import AgentPart, Audience, Handler, Route, Row
 from adapters.shared.options.settings import Settings
 
 PUBLIC, MONITORS, WATCHERS, READERS, BROWSERS, ROOT = Audience
@@ -30,8 +30,11 @@ HOST_CHECK_EXEMPT = (PUBLIC, MONITORS)
 class HttpServer(AgentPart):
     """All listeners of one agent."""
 
-    def __init__(self, settings: Settings, parts: Sequence[AgentPart], loop: Loop) -> None:
-        """Serve the routes of the given components, and `/stop`."""
+    def __init__(
+        self, settings: Settings, parts: Sequence[AgentPart], loop: Loop, is_insider: Callable[[str], bool]
+    ) -> None:
+        """Serve the routes of the given components, and `/stop`. `is_insider`: an address is private, or a member's."""
+        self._is_insider = is_insider
         self._settings = settings
         self._parts = parts
         self._loop = loop
@@ -53,6 +56,8 @@ class HttpServer(AgentPart):
         if settings.metrics:
             shared = (WATCHERS,) if settings.metrics == settings.status else ()
             routes = self._guarded(settings.metrics, _for_audiences(all_routes, *shared, MONITORS, PUBLIC))
+            if settings.metrics_is_default and not shared:
+                routes = [(method, path, partial(self._for_insiders, handler)) for method, path, handler in routes]
             await self._open_tcp(settings.metrics, routes, "--metrics-addr")
         await self._open_socket(settings.socket, "WEAVE_RUNTIME_DIR", all_routes)
 
@@ -88,6 +93,12 @@ class HttpServer(AgentPart):
         listener = HttpListener(rows, connections_max=ROOT_CONNECTIONS_MAX)
         await listener.open_socket(path, option)
         self._listeners.append(listener)
+
+    async def _for_insiders(self, handler: Handler, request: web.Request) -> web.StreamResponse:
+        client, (own, *_) = request.remote or "", request.get_extra_info("sockname") or (None,)
+        if client == own or self._is_insider(client):
+            return await handler(request)
+        return web.Response(status=403, text=f"{client} is a public address; to serve it, set --metrics-addr\n")
 
     async def _refuse(self, request: web.Request) -> web.Response:
         url = shlex.quote(f"http://weave{request.rel_url}")

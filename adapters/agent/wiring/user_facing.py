@@ -144,7 +144,7 @@ def user_facing_parts(
     ]
     return [
         requests,
-        HttpServer(settings, served, loop),
+        HttpServer(settings, served, loop, replica.mesh.sessions.plaintext_rule.is_insider),
         dns_server or DisabledProcess(NAMES, settings.runtime),
         *served,
     ]

@@ -17,7 +17,6 @@ from adapters.shared.options.feature import Feature, FeatureContext, FeatureOpti
 from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.options.values import nickname
 from core.config import Config
-from core.defaults import METRICS_ADDRESS
 
 FLAG, NODE = "--kubernetes", "--node"
 VALUES = {
@@ -64,7 +63,8 @@ def with_environment(args: Sequence[str], env: Mapping[str, str]) -> list[str]:
         derived.append("--no-masq-local")
     if not LaunchArguments.parse((*extra, *explicit), ()).has("--no-dns"):
         derived.append("--no-dns")
-    derived.append(f"--metrics-addr={env.get('WEAVE_METRICS_ADDR', METRICS_ADDRESS)}")
+    if "WEAVE_METRICS_ADDR" in env:
+        derived.append(f"--metrics-addr={env['WEAVE_METRICS_ADDR']}")
     if "WEAVE_STATUS_ADDR" not in env:
         derived.append("--status-addr=")
     # The variables are split on whitespace, as in the add-on's launch script.

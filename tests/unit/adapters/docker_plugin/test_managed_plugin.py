@@ -12,6 +12,7 @@ import pytest
 from adapters.docker_plugin import managed_plugin
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import parse as parse_agent
+from adapters.shared.options.settings import with_default_metrics
 from adapters.shared.options.values import SettingsError
 
 
@@ -34,7 +35,7 @@ def test_plugin_settings_are_translated_to_agent_options() -> None:
     assert settings.config.targets == ("a b",)
     assert settings.proxy is None
     assert settings.of(PluginOptions) is None
-    assert settings.metrics == "0.0.0.0:6782"
+    assert with_default_metrics(settings).metrics == "0.0.0.0:6782"
 
 
 def test_empty_plugin_settings_use_defaults_and_a_bad_log_level_is_rejected() -> None:
