@@ -96,7 +96,8 @@ def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machin
         assert "1 packets received" in host2.run_on_terminal("docker $(weave config) run --rm alpine ping -c1 web")
 
         agent = host2.run("read pid _ </run/weave/weave.pid; cat /proc/$pid/cmdline /proc/$pid/environ")
-        assert not [secret for secret in (join.split()[-1], decode(join.split()[-1])[0]) if secret in agent]
+        token = join.split()[1]
+        assert not [secret for secret in (token, decode(token)[0]) if secret in agent]
         host2.run("docker run -d --name lost nginx")
         local, remote = json.loads(host2.run("weave ls --json"))
         assert (remote["NickName"], remote["Encrypted"], remote["Containers"][0]["Name"]) == ("host1", True, "web")
@@ -104,10 +105,10 @@ def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machin
         listed = host2.run("weave ls")
         assert re.search(r"network connect weave lost.*\n\nhost1 \(connected.*\n  web +10\S+ +web.weave", listed)
         assert "docker network connect weave lost" in host2.run("weave doctor")
-        _check_messages(host1, host2, join)
+        _check_messages(host1, host2, token)
 
 
-def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
+def _check_messages(host1: Shell, host2: Shell, token: str) -> None:
     """Check that commands print more on a terminal than in a script."""
     assert host1.run_on_terminal("weave ps") == host1.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
@@ -121,7 +122,7 @@ def _check_messages(host1: Shell, host2: Shell, join: str) -> None:
     assert "container traffic to other hosts stops" in stopped
     assert "weave env" not in stopped
     assert "host1 (not connected" in host2.run("weave ls")
-    assert host1.run("weave launch --secure 2>/dev/null") == join, "the password is kept"
+    assert host1.run("weave launch --secure 2>/dev/null").endswith(f" --join {token}"), "the password is kept"
     assert host2.run("weave stop 2>/dev/null") == ""
     assert host2.run("weave launch host1 2>/dev/null").isdigit()
     assert "weave env" not in host1.run_on_terminal("weave reset --force")

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMappin
 
 from adapters.command.launch.secret_files import read_join_command, read_password
 from adapters.shared.agent_process import JOINED as JOINED
-from adapters.shared.command_line import Failure
+from adapters.shared.command_line import Failure, sudo
 from adapters.shared.host_network import ipv4_of
 from adapters.shared.join_token import DAMAGED, FORM, Invitation, decode, encode, invitation_in, resembles_token
 from adapters.shared.launch.arguments import RESUME
@@ -40,6 +40,7 @@ SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
 FILE_OPTIONS = {f"{option}-file": option for option in (OPTION, PASSWORD, OLD_OPTION)}
 """The options that read the value of another option from a file."""
 SECRET_OPTIONS = (*FILE_OPTIONS, *FILE_OPTIONS.values())
+STANDARD_INPUT = "/dev/stdin"
 FROM_JOIN_FILE = "--from-join-file"
 """Internal option: one option of the command in a join file. `plan.py` applies it unless it is set otherwise."""
 ADDRESS = re.compile(
@@ -150,6 +151,15 @@ def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.envir
     return shlex.join(("weave", "launch", *(word for word in options if word != OBSERVER), OPTION, token))
 
 
+def for_pasting(line: str) -> str:
+    """Return a result of `join_line` as a command that passes the token on standard input.
+
+    `echo` is built into shells, so neither the process list nor the log of sudo shows the token.
+    """
+    command, _, token = line.rpartition(f" {OPTION} ")
+    return f"echo {token} | {sudo()}{command} {OPTION}-file {STANDARD_INPUT}"
+
+
 def _warn_of_accents(args: LaunchArguments, env: Mapping[str, str], warn: Callable[[str], object]) -> None:
     passwords = {option: args.value(option) for option in (PASSWORD, OLD_OPTION)}
     passwords |= {variable: env.get(variable) for variable in (PASSWORD_VARIABLE, OLD_VARIABLE)}
@@ -180,7 +190,7 @@ def _with_files_read(args: LaunchArguments, warn: Callable[[str], object], *, wi
                 )
             if option.name in SAME_ON_ALL_HOSTS:
                 yield Argument(FROM_JOIN_FILE, (f"{FROM_JOIN_FILE}={option.name}={option.value}",))
-            elif option.name != OPTION:
+            elif option.name not in (OPTION, f"{OPTION}-file"):
                 shown = option.name if option.name in known_options() else "an unknown option"
                 warn(f"{arg.name}: ignoring {shown} in {arg.value}, because a join command cannot contain it")
 

@@ -49,4 +49,4 @@ def test_unresponsive_agent_still_gets_the_join_command_and_a_usable_url(fake_ho
     text = summary("--http-addr=0.0.0.0:7000", join_line="weave launch --join TOKEN")
     assert text.startswith("weave is running on me.\nIt is not responding yet (starting)")
     assert "Web UI: http://127.0.0.1:7000/\n" in text
-    assert "\n  weave launch --join TOKEN\n" in text
+    assert "\n  echo TOKEN | weave launch --join-file /dev/stdin\n" in text
