@@ -18,7 +18,7 @@ pytestmark = [
     NEEDS_PRIVILEGES,
     pytest.mark.skipif(kernel_version() < (5, 19), reason="eBPF cannot set the source address"),
 ]
-FLOATING = "192.0.2.7"
+FLOATING = "192.168.77.7"
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
+TRUST = "--trusted-subnets=192.0.2.0/24,2001:db8::/64"
 FAMILIES = {"ip": ("192.0.2.1", "192.0.2.2"), "ip6": ("2001:db8::1", "2001:db8::2")}
 """By the family's name in nftables, a server's address, which is also the route's source, and another local one."""
 DROP, REJECT = "drop", "reject with tcp reset"
@@ -93,7 +94,9 @@ def test_dial_is_repeated_only_from_another_source(host: Namespace, listen_addre
 def launch(world: World, options: dict[str, tuple[str, ...]]) -> None:
     """Launch A and B, and check that their containers reach each other over VXLAN."""
     for number, (name, own) in enumerate(options.items(), 1):
-        world.weave(name, "launch", "--name", f"7e:00:00:00:00:0{number}", "--nickname", name, "--docker-api=", *own)
+        world.weave(
+            name, "launch", "--name", f"7e:00:00:00:00:0{number}", "--nickname", name, "--docker-api=", TRUST, *own
+        )
         world.lab.attach(name, name.lower())
     wait_for_transport(world.lab, "fastdp")
     eventually(lambda: reaches(world.lab, "B.b", world.address("A.a")))
