@@ -13,10 +13,14 @@ from pathlib import Path
 from tests.docker.systemd_host import SystemdHost
 
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+PYTHON = Path(sys.base_prefix).resolve()
+KEEP_PYTHON = f"ExecStart=mount --mkdir --bind {PYTHON} {{disk}}{PYTHON}\n" if PYTHON.is_relative_to("/opt") else ""
+"""A host's own `/opt` must not hide the interpreter of `weave`."""
 UNITS = {
     # Weave Net installs its CNI plugin in /opt, and its script goes before our command on the search path.
     "private.service": "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nRemainAfterExit=yes\n"
-    "ExecStart=mount --bind {disk}/opt /opt\nExecStart=mount --bind {disk}/sbin /usr/local/sbin\n"
+    f"{KEEP_PYTHON}"
+    "ExecStart=mount --rbind {disk}/opt /opt\nExecStart=mount --bind {disk}/sbin /usr/local/sbin\n"
     "ExecStart=mount --make-rshared /\n"
     "ExecStart=sh -c 'until ip route | grep -q default; do sleep 0.05; done'\n",
     "basic.target": "[Unit]\nDefaultDependencies=no\nRequires=private.service\nAfter=private.service\n",
