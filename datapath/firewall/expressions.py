@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from datapath.firewall.nftables import match
@@ -42,6 +43,17 @@ def match_other_input(name: str) -> tuple[Json, ...]:
 def ip_field(field: str, version: int) -> Json:
     """Return a field of the IPv4 or IPv6 header."""
     return {"payload": {"protocol": "ip" if version == 4 else "ip6", "field": field}}
+
+
+def range_set(name: str, version: int, ranges: Iterable[str]) -> Json:
+    """Return the fields of a set that holds those ranges (`first-last`) that have an IP version."""
+    elements = [{"range": item.split("-")} for item in ranges if version_of(item) == version]
+    return {
+        "name": name,
+        "type": f"ipv{version}_addr",
+        "flags": ["interval"],
+        **({"elem": elements} if elements else {}),
+    }
 
 
 def match_address(field: str, cidr: str, op: str = "==") -> Json:

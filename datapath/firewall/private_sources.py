@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from datapath.firewall.expressions import Json, ip_field, version_of
+from datapath.firewall.expressions import Json, ip_field, range_set
 from datapath.firewall.nftables import match
 
 SETS = {4: "private4", 6: "private6"}
@@ -16,13 +16,7 @@ IS_NEW = match({"ct": {"key": "state"}}, {"set": ["established", "related"]}, "!
 def sets(sources: Iterable[str]) -> Iterator[Json]:
     """Yield the fields of each set."""
     for version, name in SETS.items():
-        ranges = [{"range": item.split("-")} for item in sources if version_of(item) == version]
-        yield {
-            "name": name,
-            "type": f"ipv{version}_addr",
-            "flags": ["interval"],
-            **({"elem": ranges} if ranges else {}),
-        }
+        yield range_set(name, version, sources)
 
 
 def is_from_stranger(version: int) -> Json:
