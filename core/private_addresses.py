@@ -95,7 +95,10 @@ def _has_only_private_ipv4(own: Iterable[Interface]) -> bool:
 
 
 def _prefix_of(own: Interface) -> str:
-    """DHCPv6 assigns single addresses, and a provider may put a prefix on a link that all its customers share."""
+    """Return the subnet of an address if it is a /64 or narrower, and otherwise the /64 around the address.
+
+    DHCPv6 assigns single addresses, and a provider may put a prefix on a link that all its customers share.
+    """
     length = own.network.prefixlen
     is_subnet = LAN_PREFIX_LENGTH <= length < own.max_prefixlen
     return str(ipaddress.ip_network((own.ip, length if is_subnet else LAN_PREFIX_LENGTH), strict=False))

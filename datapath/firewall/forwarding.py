@@ -5,8 +5,8 @@ through the host, and reach its private networks. If weavenet has turned it on, 
 from public to private addresses that arrive on an interface with a default route, unless DNAT has translated them.
 Whoever turns forwarding on before us has meant the host to route, and is left alone.
 
-The table stays for as long as forwarding does, also after the last exposed address has gone. That we have turned it on
-is recorded in a sysctl, which survives a flush of the ruleset and ends at a reboot, exactly like the switch itself.
+The table stays after the last exposed address has gone, until `weave reset`. That we have turned forwarding on is
+recorded in a sysctl, which survives a flush of the ruleset and ends at a reboot, exactly like the switch itself.
 """
 
 from __future__ import annotations
