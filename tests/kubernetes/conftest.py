@@ -1,4 +1,4 @@
-"""The fixture for the Kubernetes cluster that the tests in this directory share."""
+"""The fixtures for the Kubernetes programs and the cluster that the tests in this directory share."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 from tests.kubernetes.add_on import NetworkedCluster
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.pods import pod, ready_pods
+from tests.kubernetes.releases import Programs
 from tests.support.privileges import why_unprivileged
 
 BRIDGE = {
@@ -28,23 +29,29 @@ _tested_releases: list[str] = []
 
 
 @pytest.fixture(scope="session")
-def network() -> Iterator[NetworkedCluster]:
+def binaries() -> Programs:
+    """The programs of Kubernetes. Skips the test if this machine cannot run a cluster."""
+    if reason := why_unprivileged():
+        pytest.skip(reason)
+    from tests.kubernetes.programs import programs
+    from tests.support.download_cache import UnavailableError
+
+    try:
+        return programs()
+    except UnavailableError as error:
+        pytest.skip(f"nothing of Kubernetes is tested: {error}")
+
+
+@pytest.fixture(scope="session")
+def network(binaries: Programs) -> Iterator[NetworkedCluster]:
     """The cluster, with weavenet installed.
 
     The first node has a read-only `/usr`, as on Flatcar; the others have no `/etc/machine-id`, as on k3d. The second
     uses Debian's containerd configuration. The last previously used another CNI plugin, and still has a pod called
     `before` on that network.
     """
-    if reason := why_unprivileged():
-        pytest.skip(reason)
     from tests.docker.image_world import agent_image
-    from tests.kubernetes.programs import programs
-    from tests.support.download_cache import UnavailableError
 
-    try:
-        binaries = programs()
-    except UnavailableError as error:
-        pytest.skip(f"nothing of Kubernetes is tested: {error}")
     _tested_releases.append(
         f"Kubernetes {binaries.release}{binaries.fallback_reason and f', because {binaries.fallback_reason}'}"
     )

@@ -23,22 +23,14 @@ from tests.kubernetes.migrating_cluster import (
     check_deleting_the_old_manifest_wipes_no_node,
     migrate_under_probes,
 )
-from tests.kubernetes.programs import programs
-from tests.support.download_cache import UnavailableError
+from tests.kubernetes.releases import Programs
 from tests.support.namespace_machine import eventually
-from tests.support.privileges import why_unprivileged
 
 pytestmark = pytest.mark.nightly("needs a second Kubernetes cluster")
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigratingCluster]:
-    if reason := why_unprivileged():
-        pytest.skip(reason)
-    try:
-        binaries = programs()
-    except UnavailableError as error:
-        pytest.skip(f"Kubernetes is not available: {error}")
+def cluster(binaries: Programs, tmp_path_factory: pytest.TempPathFactory) -> Iterator[MigratingCluster]:
     image, tmp_path = agent_image(), tmp_path_factory.mktemp("stand-in")
     stand_in.make_image(image, tmp_path / "stand-in.tar")
     cluster = MigratingCluster(binaries, (image, tmp_path / "stand-in.tar"), {})

@@ -20,10 +20,8 @@ from tests.kernel.packets_each_ms import Pings
 from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
 from tests.kubernetes.cluster_world import HEAD, NODES, PODS, address_of
 from tests.kubernetes.pods import Pod, http_get, pod, ready_pods
-from tests.kubernetes.programs import programs
-from tests.support.download_cache import UnavailableError
+from tests.kubernetes.releases import Programs
 from tests.support.namespace_machine import eventually
-from tests.support.privileges import why_unprivileged
 from tests.support.releases import PREVIOUS, released_archive
 
 pytestmark = pytest.mark.nightly("needs a second Kubernetes cluster")
@@ -47,13 +45,7 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def cluster(previous: Path) -> Iterator[NetworkedCluster]:
-    if reason := why_unprivileged():
-        pytest.skip(reason)
-    try:
-        binaries = programs()
-    except UnavailableError as error:
-        pytest.skip(f"Kubernetes is not available: {error}")
+def cluster(binaries: Programs, previous: Path) -> Iterator[NetworkedCluster]:
     cluster = NetworkedCluster(binaries, (agent_image(), previous / f"build/weave-{OLD}.tar"), {})
     try:
         manifest = (previous / "packaging/kubernetes/weavenet.yaml").read_text()
