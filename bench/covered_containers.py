@@ -1,9 +1,9 @@
-"""Measures what the annotation `weavenet/interfaces: all` costs a Docker container.
+"""Measures what it costs a Docker container that a policy selects it, and so covers its interface on Docker's bridge.
 
     python -m bench.covered_containers    # as root
 
-Covered and uncovered containers start in turn on one host. A policy that allows all traffic selects both. Their server
-is on the host, so all traffic takes Docker's gateway bridge.
+Covered and uncovered containers start in turn on one host. A policy that allows all traffic selects the former. Their
+server is on the host, so all traffic takes Docker's gateway bridge.
 """
 
 from __future__ import annotations
@@ -54,11 +54,10 @@ def main() -> int:
 
 def _prepare(host: Host) -> None:
     host.run("ip", "addr", "add", SERVER, "dev", "lo").check_returncode()
+    spec = {"podSelector": {"matchLabels": {"kind": COVERED}}, "ingress": [{}], "egress": [{}]}
+    policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "p"}, "spec": spec}
+    host.run(WEAVE, "policy", "apply", "-", data=json.dumps(policy).encode()).check_returncode()
     for kind in KINDS:
-        metadata = {"name": kind, "annotations": {"weavenet/interfaces": "all"} if kind == COVERED else {}}
-        spec = {"podSelector": {"matchLabels": {"kind": kind}}, "ingress": [{}], "egress": [{}]}
-        policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
-        host.run(WEAVE, "policy", "apply", "-", data=json.dumps(policy).encode()).check_returncode()
         host.docker("POST", f"{host.create(kind, 'sleep', '9999', labels={'kind': kind})}/start")
 
 

@@ -25,7 +25,6 @@ from core.defaults import GATEWAY_NETWORK
 from core.events import Started
 from core.facts import keys
 from core.facts.types import ContainerRecord, InventoryRecord, PeerRecord, PolicyRecord, put
-from core.policy.coverage import ALL, INTERFACES
 from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
 from core.policy.registry import validated
 from core.policy.selection import selection_notes
@@ -73,7 +72,7 @@ def _app(number: int) -> dict[str, object]:
 
 
 def _document(name: str, app: int, spec: object, kind: str = NETWORK_POLICY) -> str:
-    metadata = {"name": name, "namespace": f"space{app % NAMESPACES}", "annotations": {INTERFACES: ALL}}
+    metadata = {"name": name, "namespace": f"space{app % NAMESPACES}"}
     return json.dumps({"apiVersion": API_VERSIONS[kind], "kind": kind, "metadata": metadata, "spec": spec})
 
 

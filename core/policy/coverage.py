@@ -1,19 +1,16 @@
 """Decides on which of a Docker container's interfaces its policies apply.
 
-Policies are enforced on a container's interface on the overlay. Docker gives most containers a secondary interface on
-one of its own bridges, which has their default route and their published ports. A policy with the annotation
-`INTERFACES` *covers* these too. It cannot cover an interface that is not a veth pair.
+Docker gives most containers a secondary interface on one of its own bridges, which has their default route and their
+published ports. A policy *covers* these as well as the interface on the overlay. It cannot cover an interface that is
+not a veth pair.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from core.facts.types import ContainerRecord
 from core.types import address_of
 
-INTERFACES, ALL = "weavenet/interfaces", "all"
-"""The annotation, and its only value."""
 PROXY_ADDRESS = address_of("127.0.0.1")
 """What policies see in place of the bridge's address, from which Docker's userland proxy connects for any client."""
 HOLD_EXPIRY_S = 120
@@ -30,8 +27,3 @@ class CoveredStart:
     """The path of its network namespace, which may not exist yet; empty if that is not known."""
     has_policies: bool
     """Its labels are known, and its interface on the overlay has the policies that follow from them."""
-
-
-def cannot_cover(record: ContainerRecord, network: str) -> str:
-    """Return why no policy can apply to a container's interface on one of Docker's networks; empty if one can."""
-    return "" if network in record.bridges else "that is not a bridge"

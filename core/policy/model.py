@@ -177,8 +177,6 @@ class Policy:
     """Why it cannot be enforced as written; empty if it can. Unenforceable parts fail closed."""
     cluster: str = ""
     """The ID of the Kubernetes cluster that it comes from; empty if a user applied it."""
-    covers_all: bool = field(default=False, repr=False)
-    """It extends its containers' policies to all their interfaces. The IDs of sets do not depend on this."""
 
     @property
     def title(self) -> str:

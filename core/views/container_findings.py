@@ -17,7 +17,7 @@ from core.facts.types import ContainerRecord, LabelsRecord, PeerRecord
 from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.ordered_set import OrderedSet
-from core.policy.bypass import networks_text, remedy, selected_with_bypass
+from core.policy.bypass import ONLY_BRIDGES, networks_text, remedy, selected_with_bypass
 from core.policy.compiler import Tables
 from core.policy.proxied_clients import open_to_proxy
 from core.types import PeerName
@@ -85,13 +85,8 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
         f"{record.name} on {nickname(facts, peer)} ({networks_text(names)})" for peer, record, names in selected
     ]
     if containers:
-        result = (
-            "policies do not cover a container's second interface, which carries its traffic to the outside, its "
-            f"published ports and traffic from its neighbours there. These selected containers have one: "
-            f"{abridged_set(containers)}"
-        )
-        is_annotated = all(all(networks.values()) for _, _, networks in selected)
-        advice = remedy((record for _, record, _ in selected), is_annotated=is_annotated)
+        result = f"{ONLY_BRIDGES}. These selected containers have another interface: {abridged_set(containers)}"
+        advice = remedy(record for _, record, _ in selected)
         yield warning(Problem.POLICY_BYPASS, "policy", result, advice)
     if ports := [
         f"{record.name} on {nickname(facts, peer)} ({port})" for peer, record, port in open_to_proxy(facts, tables)

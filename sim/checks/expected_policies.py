@@ -45,7 +45,7 @@ from core.policy.parse_network_policy import (
 from core.policy.workloads import workload_of
 from core.replica import Replica
 from core.types import Address, PeerName, Subnet, is_v4
-from sim.expected.writes import ANNOTATED, REMOVAL, ExpectedWrites, value_of
+from sim.expected.writes import REMOVAL, ExpectedWrites, value_of
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -148,9 +148,8 @@ def _cluster_of(replica: Replica, peer: PeerName) -> str:
 
 @lru_cache(PARSED_MAX)
 def _parsed(key: str, cluster: str, value: str) -> Policy:
-    spec = value.removesuffix(ANNOTATED)
     namespace, _, name = key.removeprefix(POLICY_PREFIX).partition("/")
     kind = NETWORK_POLICY if namespace else CLUSTER_POLICY
     metadata = {"name": name, "namespace": namespace} if namespace else {"name": name}
-    document = {"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": metadata, "spec": json.loads(spec)}
-    return replace(policy_within(fail_closed_policy_of(document), cluster), covers_all=spec != value)
+    document = {"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": metadata, "spec": json.loads(value)}
+    return policy_within(fail_closed_policy_of(document), cluster)

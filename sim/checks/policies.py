@@ -2,7 +2,7 @@
 
 An interface must have its policies as soon as it comes up, unless they have just changed. After faults end, the
 kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. I38
-covers the time in between. On Docker's bridge, the same sets must apply exactly where a policy asks for that.
+covers the time in between. On Docker's bridge, the same sets must apply, except on a Kubernetes node.
 
 `expected_policies` says which policies a host must know. The peers are those of the agent's compiler, because it may
 attribute a contested address to either holder. I28 and I38 take them from the world.
@@ -122,7 +122,7 @@ def _wrong_coverage(simulation: Simulation, host: Host, replica: Replica) -> Ite
     for (container, _), coverage in host.kernel.secondaries.items():
         workload = expected_workload(simulation, host, replica, container)
         for is_into, direction, is_covered in ((True, "ingress", coverage.ingress), (False, "egress", coverage.egress)):
-            is_asked = any(policy.covers_all for policy in enforced.selecting(workload, is_into=is_into))
+            is_asked = bool(enforced.selecting(workload, is_into=is_into))
             if is_covered != (is_asked and not workload.cluster):
                 state = "apply" if is_covered else "are missing"
                 yield f"the {direction} policies of {container} {state} on Docker's bridge"

@@ -20,7 +20,6 @@ from core.services.status import ServiceStatus
 
 REMOVAL = ""
 """The value of a removal."""
-ANNOTATED = " on all interfaces"
 Record = PolicyRecord | ServiceRecord
 
 
@@ -135,13 +134,12 @@ def value_of(definition: Record | ServiceStatus) -> str:
 
 
 def policy_value(document: str) -> str:
-    """Return the spec of a policy, followed by `ANNOTATED` if it is, or the labels of a namespace."""
+    """Return the spec of a policy, or the labels of a namespace."""
     if not document:
         return REMOVAL
     parsed = json.loads(document)
     content = (parsed["metadata"].get("labels") or {}) if parsed["kind"] == "Namespace" else parsed.get("spec")
-    is_annotated = (parsed["metadata"].get("annotations") or {}).get("weavenet/interfaces") == "all"
-    return json.dumps(content, sort_keys=True) + (ANNOTATED if is_annotated and parsed["kind"] != "Namespace" else "")
+    return json.dumps(content, sort_keys=True)
 
 
 def key_of(document: str) -> str:

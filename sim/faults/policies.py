@@ -9,7 +9,6 @@ from typing import Any
 
 from core.effects import Answer, Ok
 from core.events import CommandReceived, PolicyRemove, PolicySet, SetWorkload
-from core.policy.coverage import ALL, INTERFACES
 from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
 from core.policy.registry import validated
 from core.policy.strict_reader import PolicyError
@@ -48,11 +47,11 @@ SPECS: tuple[dict[str, Any], ...] = (
 """The available policy specs. Actions refer to them by index."""
 
 
-def document_of(policy: int, spec: int, *, covers_all: bool = False) -> tuple[str, str]:
+def document_of(policy: int, spec: int) -> tuple[str, str]:
     """Return the name and the JSON document of a policy."""
     content, name = SPECS[spec % len(SPECS)], f"p{policy}"
     kind = CLUSTER_POLICY if "tier" in content else NETWORK_POLICY
-    metadata = {"name": name, "annotations": {INTERFACES: ALL}} if covers_all else {"name": name}
+    metadata = {"name": name}
     return name, json.dumps({"kind": kind, "apiVersion": API_VERSIONS[kind], "metadata": metadata, "spec": content})
 
 
@@ -65,15 +64,15 @@ class ApplyPolicy(HostAction):
     spec: int
     """An index into `SPECS`."""
     covers_all: bool = False
-    """It has the annotation `weavenet/interfaces: all`."""
+    """Stored scenarios may have this. It has no effect, because every policy covers all interfaces."""
     tone = ActionCategory.USE
     phrases = ("a policy is applied", "{} policies are applied")
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"apply policy policy {self.policy} spec {self.spec}" + (" annotated" if self.covers_all else "")
+        return f"apply policy policy {self.policy} spec {self.spec}"
 
     def apply(self, simulation: Simulation) -> bool:
-        _, text = document_of(self.policy, self.spec, covers_all=self.covers_all)
+        _, text = document_of(self.policy, self.spec)
         return simulation.operate(simulation.world.hosts[self.host], PolicySet((text,), "operator"))
 
 
@@ -169,9 +168,7 @@ class LabelContainer(HostAction):
 def applied(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Create or update a policy."""
     policy, spec = context.entropy.randint(1, POLICIES_MAX), context.entropy.randrange(len(SPECS))
-    # The annotation matters only to containers on Docker networks.
-    covers_all = bool(context.simulation.plugin_containers) and (policy + spec) % 2 == 0
-    yield ApplyPolicy(HostIndex(host.index), policy, spec, covers_all)
+    yield ApplyPolicy(HostIndex(host.index), policy, spec)
 
 
 def removed(context: GeneratorContext, host: Host) -> Iterator[Action]:

@@ -138,10 +138,9 @@ class _Expected:
 
     def _on_bridges(self) -> Iterator[tuple[str, Namespace, tuple[str, int], bool]]:
         """Yield the same for each host's connections to its containers on Docker's bridges."""
-        is_annotated = {"policy", "all-interfaces"} <= set(self.cluster.features)
         for target in (each for each in self.containers if each.status == "running"):
             host = self.cluster.hosts[target.host]
-            is_covered = is_annotated and target.role == "db" and target.is_attached
+            is_covered = "policy" in self.cluster.features and target.role == "db" and target.is_attached
             for address in target.namespace.bridge_addresses():
                 yield host.name, host.namespace, (address, PORT), not is_covered
 

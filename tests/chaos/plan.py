@@ -13,7 +13,6 @@ from tests.chaos.hosts import HOSTS
 FEATURES = (
     *("policy", "service", "expose", "password", "lock", "shared-labels", "live-restore", "previous-release", "nat"),
     *ATTACHMENTS,
-    "all-interfaces",
 )
 UPDATER, UPDATED_SHARE = "updater", 0.25
 """The command that stands for `updater.py`, and its share of the commands for a running container."""

@@ -17,11 +17,11 @@ from tests.support.docker_daemon import pytestmark as pytestmark
         pytest.param(
             1,
             "installed",
-            "policy,all-interfaces,service,expose,shared-labels,live-restore",
+            "policy,service,expose,shared-labels,live-restore",
             "restart-docker,kill-agent,kill-dns,set",
             marks=pytest.mark.nightly("the older Docker"),
         ),
-        (2, "newest", "policy,all-interfaces,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
+        (2, "newest", "policy,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
     ],
     ids=("seed1-installed", "seed2-newest"),
 )

@@ -70,7 +70,7 @@ def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
             "Enforcing": policy_status.enforcing,
             "MissingHosts": policy_status.missing,
             "Problem": policy.problem,
-            "AllInterfaces": policy.covers_all,
+            "AllInterfaces": True,
             "Uncovered": list(policy.uncovered),
             "Author": policy.author,
             "AtMS": policy.at_ms,

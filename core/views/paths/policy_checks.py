@@ -163,7 +163,7 @@ class PolicyChecks:
     def _without_policies(self) -> Verdict:
         verdict = note("allowed: there is no network policy")
         if network := self._path.bridge or self._docker_network():
-            verdict += note(f"{route_text(self._source, network)}, where policies do not apply")
+            verdict += note(route_text(self._source, network))
         return verdict
 
     def _unselectable(self, container: KnownContainer) -> Verdict:

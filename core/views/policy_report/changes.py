@@ -27,8 +27,6 @@ class Kind(Enum):
 
     UNRESTRICTED = auto()
     """No policy selects the targets any longer, in the direction that `Change.subject` names."""
-    UNCOVERED = auto()
-    """The same for the annotation that covers Docker's bridges."""
     PAIR = auto()
     UNEXPOSED = auto()
     """Ports that the targets do not expose, for any of their neighbours."""

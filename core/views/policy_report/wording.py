@@ -18,7 +18,6 @@ LINES_SHOWN = 50
 TITLES = {Effect.NOT_EXAMINED: "Not examined:", Effect.OPENED: "{} opens:", Effect.CUT: "{} cuts:"}
 TEMPLATES = {
     Kind.UNRESTRICTED: "{subject} traffic of {targets}, which its policies no longer restrict",
-    Kind.UNCOVERED: "{subject} traffic of {targets} on Docker's bridges, which are no longer covered",
     Kind.PAIR: "{sources} to {targets}",
     Kind.UNEXPOSED: "unexposed ports of {targets}",
     Kind.OUTSIDE: "{sources} to the outside",

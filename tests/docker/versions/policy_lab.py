@@ -21,7 +21,6 @@ from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
 from tests.support.machine import DIE_WITH_PARENT, Machine
 
-ANNOTATION = {"weavenet/interfaces": "all"}
 HOSTS, HOSTS_IPV6 = ("198.18.10.2", "198.18.11.2"), ("fd00:10::2", "fd00:11::2")
 """The addresses at which the external machine reaches the hosts."""
 API, ELSEWHERE, OUTSIDE_IPV6 = "198.19.0.10", "198.19.0.11", "fd00:99::1"
@@ -156,11 +155,10 @@ def namespace_of(machine: Machine, container: str = "") -> Namespace:
     return Namespace(own.root / "proc" / machine("docker", "inspect", "-f", "{{.State.Pid}}", container))
 
 
-def network_policy(name: str, labels: dict[str, str], *, is_annotated: bool = True, **spec: Any) -> dict[str, Any]:
+def network_policy(name: str, labels: dict[str, str], **spec: Any) -> dict[str, Any]:
     """Return a policy for the directions that `spec` names."""
-    metadata = {"name": name, **({"annotations": ANNOTATION} if is_annotated else {})}
     spec |= {"policyTypes": [direction.capitalize() for direction in spec], "podSelector": {"matchLabels": labels}}
-    return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata, "spec": spec}
+    return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}, "spec": spec}
 
 
 def _listed(host: DockerHost) -> list[dict[str, Any]]:

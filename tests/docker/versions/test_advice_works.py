@@ -130,13 +130,3 @@ def test_a_neighbour_on_the_gateway_bridge_is_unreachable(lab: PolicyLab) -> Non
     address = bridge["Containers"][host("docker", "inspect", "-f", "{{.Id}}", "neighbour")]["IPv4Address"].split("/")[0]
     assert lab.is_denied(client, address)
     assert host("weave", "why", "client", f"{address}:{PORT}").startswith("unreachable")
-
-
-def test_the_annotation_ends_the_warning_about_a_second_interface(lab: PolicyLab) -> None:
-    lab.run(lab.hosts[0], "site", "--net=weave", "-lapp=site", f"-p8080:{PORT}")
-    warnings = lab.enforce(network_policy("site", {"app": "site"}, is_annotated=False, ingress=[]))
-    assert (warnings.count("docker_gwbridge"), "weavenet/interfaces: all" in warnings) == (1, True)
-    assert lab.reaches(lab.outside, HOSTS[0], 8080)
-    warnings = lab.enforce(network_policy("site", {"app": "site"}, ingress=[]))
-    assert ("docker_gwbridge" in warnings, "the published port 8080/tcp of site" in warnings) == (False, True)
-    eventually(lambda: lab.is_denied(lab.outside, HOSTS[0], 8080))

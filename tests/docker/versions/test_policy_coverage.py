@@ -1,4 +1,4 @@
-"""Tests policies with the annotation `weavenet/interfaces: all` on Docker's bridges, with real packets."""
+"""Tests policies on Docker's bridges, with real packets."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def assert_silent(lab: PolicyLab, name: str) -> None:
     assert heard(lab, name) == 0
 
 
-def test_egress_policy_holds_on_every_kind_of_attachment_until_its_annotation_is_removed(lab: PolicyLab) -> None:
+def test_egress_policy_holds_on_every_kind_of_attachment_until_it_is_removed(lab: PolicyLab) -> None:
     host = lab.hosts[0]
     host("docker", "network", "create", "-dweavenet", "--ipam-driver=null", "shop")
     host("docker", "network", "create", "local")
@@ -89,7 +89,7 @@ def test_egress_policy_holds_on_every_kind_of_attachment_until_its_annotation_is
     ]
     host("docker", "network", "connect", "weave", "both")
     other = lab.run(host, "other", "--net=weave", f"-p8081:{PORT}")
-    assert "annotations: {weavenet/interfaces: all}" in lab.enforce({**ONLY_API, "metadata": {"name": "only-api"}})
+    lab.enforce()
     assert covered_ports(host) == 0
     assert all(lab.reaches(container, ELSEWHERE) for container in containers)
 
@@ -109,7 +109,7 @@ def test_egress_policy_holds_on_every_kind_of_attachment_until_its_annotation_is
     assert lab.reaches(other, ELSEWHERE)
     assert f"default/named to {ELSEWHERE} on 80/tcp" in host("weave", "policy", "drops")
 
-    lab.enforce({**ONLY_API, "metadata": {"name": "only-api"}})
+    lab.enforce()
     assert all(lab.reaches(container, ELSEWHERE) for container in containers)
     assert covered_ports(host) == 0
 
@@ -167,9 +167,9 @@ def test_interface_that_is_no_veth_pair_is_reported(lab: PolicyLab) -> None:
     container = lab.run(host, "camera", "--net=lan", "-lapp=x")
     host("docker", "network", "connect", "weave", "camera")
     eventually(lambda: "camera" in lab.enforce(ONLY_API))
-    assert "that is not a bridge" in json.loads(host("weave", "policy", "ls", "--json"))[0]["Uncovered"][0]
+    assert "own network lan" in json.loads(host("weave", "policy", "ls", "--json"))[0]["Uncovered"][0]
     assert "! does not cover all interfaces of camera" in host("weave", "policy", "ls")
-    assert "that is not a bridge" in host.try_run("weave", "doctor").stdout
+    assert "policies apply only on the overlay" in host.try_run("weave", "doctor").stdout
     assert lab.reaches(container, ELSEWHERE)
     assert host("weave", "why", "camera", f"{ELSEWHERE}:{PORT}").startswith("allowed")
 

@@ -8,7 +8,6 @@ from typing import Any
 
 from tests.docker.versions.docker_pair import ADDRESSES
 from tests.docker.versions.policy_lab import (
-    ANNOTATION,
     API,
     OTHER_PORT,
     PORT,
@@ -35,7 +34,7 @@ def closed_project() -> list[Policy]:
         for app, direction in product("ab", PEER_KEYS)
     ]
     policies.append(_in_project(network_policy(BLOG, {}, ingress=[{"from": [{"podSelector": {}}]}]), BLOG))
-    return [*policies, _cluster_policy(NOBODY, BLOCKS[0], is_annotated=False)]
+    return [*policies, _cluster_policy(NOBODY, BLOCKS[0])]
 
 
 def random_policies(seed: int) -> list[Policy]:
@@ -43,13 +42,13 @@ def random_policies(seed: int) -> list[Policy]:
     for app, direction in product("ab", PEER_KEYS):
         labels = {"app": app} if rng.random() < 0.65 else NOBODY
         spec = {direction: _random_rules(rng, PEER_KEYS[direction])}
-        policy = network_policy(f"{app}-{direction}", labels, is_annotated=rng.random() < 0.8, **spec)
+        policy = network_policy(f"{app}-{direction}", labels, **spec)
         policies.append(_in_project(policy))
     direction = rng.choice(list(PEER_KEYS))
     spec = {direction: _random_rules(rng, PEER_KEYS[direction])}
     policies.append(_in_project(network_policy(BLOG, rng.choice(({}, {"app": "a"}, NOBODY)), **spec), BLOG))
     namespace_labels = {} if rng.random() < 0.3 else NOBODY
-    return [*policies, _cluster_policy(namespace_labels, rng.choice(BLOCKS), is_annotated=rng.random() < 0.3)]
+    return [*policies, _cluster_policy(namespace_labels, rng.choice(BLOCKS))]
 
 
 def _random_rules(rng: Random, key: str) -> list[dict[str, Any]]:
@@ -64,12 +63,12 @@ def _in_project(policy: Policy, project: str = PROJECT) -> Policy:
     return {**policy, "metadata": {**policy["metadata"], "namespace": project}}
 
 
-def _cluster_policy(namespace_labels: dict[str, str], denied: str, *, is_annotated: bool) -> Policy:
+def _cluster_policy(namespace_labels: dict[str, str], denied: str) -> Policy:
     subject = {"namespaces": {"matchLabels": namespace_labels}}
     deny = {"action": "Deny", "to": [{"networks": [denied]}]}
     return {
         "apiVersion": "policy.networking.k8s.io/v1alpha2",
         "kind": "ClusterNetworkPolicy",
-        "metadata": {"name": "admin", "annotations": ANNOTATION if is_annotated else {}},
+        "metadata": {"name": "admin"},
         "spec": {"tier": "Admin", "priority": 1, "subject": subject, "egress": [deny]},
     }

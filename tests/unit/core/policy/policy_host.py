@@ -21,12 +21,6 @@ def policy(name: str, spec: dict, namespace: str = "default") -> str:
     return json.dumps({**head, "metadata": {"name": name, "namespace": namespace}, "spec": spec})
 
 
-def annotated(document: str, value: object = "all") -> str:
-    parsed = json.loads(document)
-    parsed["metadata"]["annotations"] = {"weavenet/interfaces": value}
-    return json.dumps(parsed)
-
-
 WEB_FROM_API = policy(
     "web-from-api",
     {

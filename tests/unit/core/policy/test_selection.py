@@ -8,7 +8,7 @@ from core.containers.description import STOPPED, Declaration
 from core.events import ProjectsDeclared
 from core.policy import selection
 from core.policy.selection import selection_notes
-from tests.unit.core.policy.policy_host import annotated, policy
+from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.policy_report.shop import Shop, service
 
 NOTHING = "selects no container on any host"
@@ -38,7 +38,7 @@ def test_a_service_that_the_conversion_has_left_on_a_bridge_needs_another_networ
     shop = Shop()
     shop.service(shop.home, "fixed", "bridge:fixed")
     shop.home.happens(ProjectsDeclared((Declaration("shop", "home", ("home",), ("fixed home",)),)))
-    (warning,) = shop.report(annotated(policy("p", {}, "shop"))).unselectable
+    (warning,) = shop.report(policy("p", {}, "shop")).unselectable
     assert "only on local bridges (fixed); add a project network without a fixed subnet" in warning
 
 

@@ -13,7 +13,7 @@ from core.policy.registry import validated
 from core.policy.spelling import KEYS_MAX, UNKNOWN_FIELDS_MAX, check_spelling
 from core.policy.strict_reader import PolicyError
 
-KEY, ANNOTATION = "weavenet/interfaces", "weavenet/interfaces: all"
+KEY, ANNOTATION = "owner", "owner: anna"
 TYPES = "  policyTypes: [Ingress, Egress]"
 FILE = f"""apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -27,11 +27,6 @@ spec:
 {TYPES}
 """
 NAMESPACE = "apiVersion: v1\nkind: Namespace\nmetadata:\n  name: shop\n"
-WRONG_KEYS = (
-    *("weave/interfaces", "Weavenet/Interfaces", "weavenet.interfaces", "weave.works/interfaces", "weavenet/ifaces"),
-    *("interfaces", "weavenet/networks", "weavenet", "wave/interface"),
-    *("weavenet.io/interfaces", "io.weavenet/interfaces", "weave-net.k8s.io/interfaces", "weavnet.io/interfaces"),
-)
 
 
 def stored(text: str) -> dict[str, str]:
@@ -44,7 +39,7 @@ def warnings(text: str) -> list[str]:
 
 
 @pytest.mark.parametrize(
-    "word", ["apiVersion", "kind", "metadata", "name", "namespace", "annotations", "spec", "policyTypes", KEY]
+    "word", ["apiVersion", "kind", "metadata", "name", "namespace", "annotations", "spec", "policyTypes"]
 )
 def test_any_slip_of_one_key_is_refused_with_the_right_spelling(word: str) -> None:
     for index, letter in enumerate(word):
@@ -59,16 +54,7 @@ def test_any_slip_of_one_key_is_refused_with_the_right_spelling(word: str) -> No
 @pytest.mark.parametrize(
     ("right", "wrong", "advice"),
     [
-        *((KEY, key, ANNOTATION) for key in WRONG_KEYS),
-        (ANNOTATION, f"- {KEY}=all", ANNOTATION),
-        (ANNOTATION, f"- {ANNOTATION}", ANNOTATION),
-        (ANNOTATION, f"{KEY}:all", ANNOTATION),
-        (ANNOTATION, "weavenet: {interfaces: all}", ANNOTATION),
-        (ANNOTATION, f"{KEY}:", "must be 'all', not nothing"),
-        (f"  {ANNOTATION}", ANNOTATION, ANNOTATION),
-        (f"    {ANNOTATION}", ANNOTATION, ANNOTATION),
-        ("annotations", "labels", ANNOTATION),
-        ("annotations", "options", ANNOTATION),
+        (ANNOTATION, f"- {ANNOTATION}", "expected lines such as 'key: value'"),
         ("  annotations", "  labels:\n   annotations", "'annotations' belongs under metadata"),
         ("  annotations", "annotations", "'annotations' belongs under metadata"),
         (TYPES, "  namespace: shop", "'namespace' belongs under metadata"),
@@ -97,7 +83,6 @@ def test_a_misplaced_field_or_a_similar_key_is_refused(right: str, wrong: str, a
         (TYPES, "  policyTypes: [Ingress]\n  egress: []", "policyTypes lacks Egress"),
         (TYPES, "  policyTypes: [Egress]\n  ingress: []", "policyTypes lacks Ingress"),
         (TYPES, "  policyTypes: [Ingress]\n  egress: [{}]", "policyTypes lacks Egress"),
-        (FILE, f"{NAMESPACE}  annotations: {{{ANNOTATION}}}", "no effect on a namespace"),
     ],
 )
 def test_what_has_no_effect_is_accepted_with_a_warning(right: str, odd: str, warning: str) -> None:
@@ -133,17 +118,14 @@ status: {{}}"""
     assert warnings(NAMESPACE + namespace) == []
 
 
-@pytest.mark.parametrize(
-    "key",
-    ["coreweave.com/interface", "acme.net/interfaces", "weave.example.com/interface", "example.net/allow-forwarding"],
-)
+@pytest.mark.parametrize("key", ["coreweave.com/allow-forwarding", "example.net/allow-forwarding"])
 def test_a_key_in_another_domain_is_not_a_typing_mistake(key: str) -> None:
     assert warnings(FILE.replace(KEY, key)) == []
     assert warnings(f"{NAMESPACE}  labels: {{{key}: all}}") == []
 
 
 def test_a_policy_that_exists_already_is_not_checked() -> None:
-    (document,) = documents_of(FILE.replace(KEY, "weavenet/interface").encode(), "file")
+    (document,) = documents_of(FILE.replace("annotations", "anotations").encode(), "file")
     assert fail_closed_policy_of(document).problem == ""
 
 
@@ -151,4 +133,4 @@ def test_the_comparisons_are_limited() -> None:
     with pytest.raises(PolicyError, match="21 unknown fields at the top level"):
         stored(FILE + "".join(f"x{number}: y\n" for number in range(UNKNOWN_FIELDS_MAX + 1)))
     others = "".join(f"x{number}: y\n    " for number in range(KEYS_MAX))
-    assert warnings(FILE.replace(KEY, f"{others}weavenet/interface")) == []
+    assert warnings(f"{NAMESPACE}  labels:\n    {others}weave/allow-forwarding: true") == []

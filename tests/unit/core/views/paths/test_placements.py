@@ -15,7 +15,7 @@ from core.facts.types import UnderlayRecord
 from core.kernel.plan import EXPOSED
 from core.views.paths.interface_checks import SUBNET_PARTS_MAX
 from tests.unit.core.containers.compose_hosts import ComposeContainer
-from tests.unit.core.policy.policy_host import annotated, policy
+from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
 HOST, LAN = "192.168.1.2", "192.168.1.9"
@@ -56,7 +56,7 @@ class Shop(PlacedShop):
 
     def restrict(self, **spec: Any) -> None:
         spec = {"podSelector": {}, "policyTypes": ["Ingress", "Egress"], **spec}
-        self.vps.command(PolicySet((annotated(policy("closed", spec, "shop")),), "anna"))
+        self.vps.command(PolicySet((policy("closed", spec, "shop"),), "anna"))
 
     def allow_only(self, *peers: dict[str, Any]) -> None:
         self.restrict(ingress=[{"from": peers}], egress=[{"to": peers}])
@@ -166,7 +166,6 @@ def test_policy_for_a_sidecar_must_select_its_owner() -> None:
     assert text.startswith("allowed: shop-sidecar-1 to")
     assert "no egress policy selects shop-web-1" in text
     assert "no policy can select shop-sidecar-1, a sidecar; select shop-web-1" in text
-    assert "annotation" not in text
 
 
 def test_conversion_is_advised_only_where_it_helps() -> None:

@@ -20,7 +20,7 @@ from core.views.why.connection import explain_connection
 from tests.unit.core.containers.compose_hosts import ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import ME
-from tests.unit.core.policy.policy_host import annotated, policy
+from tests.unit.core.policy.policy_host import policy
 
 HOST, LAN, API, RESOLVER = "192.168.1.2", "192.168.1.9", "198.51.100.7", "192.168.1.1"
 RULES = {
@@ -49,53 +49,41 @@ def host_with(document: str) -> DockerHost:
 
 @pytest.fixture(scope="module")
 def covered() -> DockerHost:
-    return host_with(annotated(policy("all", RULES)))
-
-
-@pytest.fixture(scope="module")
-def uncovered() -> DockerHost:
     return host_with(policy("all", RULES))
 
 
 @pytest.mark.parametrize(
-    ("source", "target", "port", "with_annotation", "without", "detail"),
+    ("source", "target", "port", "outcome", "detail"),
     [
-        ("web", API, "443", "allowed", "allowed", "through Docker's bridge docker0"),
-        ("web", LAN, "443", "denied", "allowed", "egress of default/web"),
-        ("web", HOST, "22", "denied", "allowed", "egress of default/web"),
-        ("web", "172.17.0.3", "80", "allowed", "allowed", "ingress of default/db"),
-        ("web", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
-        ("web", HOST, "5432", "denied", "allowed", "keeps its address, and ingress is allowed"),
-        ("web", "127.0.0.1", "80", "allowed", "allowed", "to itself"),
-        ("web", "169.254.53.53", "53/udp", "allowed", "allowed", "DNS queries are exempt"),
-        ("web", "239.1.1.1", "5432", "allowed", "allowed", "each receiver"),
-        (LAN, "db", "80", "allowed", "allowed", "publishes port 80 of name-db as port 5432"),
-        (API, "db", "80", "denied", "allowed", "ingress of default/db"),
-        (API, HOST, "5432", "denied", "allowed", "ingress of default/db"),
-        (API, HOST, "5432/udp", "allowed", "allowed", "not restricted"),
-        (API, HOST, "9000", "allowed", "allowed", "not restricted"),
-        (API, "db", "90", "denied", "denied", "ingress of default/db"),
-        ("2001:db8::1", "db", "80", "denied", "allowed", "counts as 127.0.0.1"),
-        ("127.0.0.1", "db", "90", "denied", "allowed", "counts as 127.0.0.1"),
-        ("pod", HOST, "22", "allowed", "allowed", "always reaches its own host"),
-        ("pod", HOST, "5432", "denied", "allowed", "counts as 127.0.0.1"),
-        ("pod", LAN, "22", "denied", "denied", "egress of default/pod"),
-        (HOST, "pod", "22", "allowed", "allowed", "always reaches its own containers"),
-        (HOST, "db", "80", "allowed", "allowed", "always reaches its own containers"),
+        ("web", API, "443", "allowed", "through Docker's bridge docker0"),
+        ("web", LAN, "443", "denied", "egress of default/web"),
+        ("web", HOST, "22", "denied", "egress of default/web"),
+        ("web", "172.17.0.3", "80", "allowed", "ingress of default/db"),
+        ("web", HOST, "5432", "denied", "counts as 127.0.0.1"),
+        ("web", HOST, "5432", "denied", "keeps its address, and ingress is allowed"),
+        ("web", "127.0.0.1", "80", "allowed", "to itself"),
+        ("web", "169.254.53.53", "53/udp", "allowed", "DNS queries are exempt"),
+        ("web", "239.1.1.1", "5432", "allowed", "each receiver"),
+        (LAN, "db", "80", "allowed", "publishes port 80 of name-db as port 5432"),
+        (API, "db", "80", "denied", "ingress of default/db"),
+        (API, HOST, "5432", "denied", "ingress of default/db"),
+        (API, HOST, "5432/udp", "allowed", "not restricted"),
+        (API, HOST, "9000", "allowed", "not restricted"),
+        (API, "db", "90", "denied", "ingress of default/db"),
+        ("2001:db8::1", "db", "80", "denied", "counts as 127.0.0.1"),
+        ("127.0.0.1", "db", "90", "denied", "counts as 127.0.0.1"),
+        ("pod", HOST, "22", "allowed", "always reaches its own host"),
+        ("pod", HOST, "5432", "denied", "counts as 127.0.0.1"),
+        ("pod", LAN, "22", "denied", "egress of default/pod"),
+        (HOST, "pod", "22", "allowed", "always reaches its own containers"),
+        (HOST, "db", "80", "allowed", "always reaches its own containers"),
     ],
 )
 def test_verdict_follows_the_path(
-    covered: DockerHost,
-    uncovered: DockerHost,
-    source: str,
-    target: str,
-    port: str,
-    with_annotation: str,
-    without: str,
-    detail: str,
+    covered: DockerHost, source: str, target: str, port: str, outcome: str, detail: str
 ) -> None:
-    text, other = (host.command(PolicyExplain(source, target, port)) for host in (covered, uncovered))
-    assert (text.partition(":")[0], other.partition(":")[0]) == (with_annotation, without), text + other
+    text = covered.command(PolicyExplain(source, target, port))
+    assert text.partition(":")[0] == outcome, text
     assert detail in text
 
 
@@ -109,7 +97,7 @@ def two_hosts() -> ComposeHosts:
         host.attach(name, addresses=(f"10.2.0.{last}/24",))
     for host, address in ((hosts.vps, HOST), (hosts.home, LAN)):
         host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{address}/24",), 0, 1376))
-    hosts.vps.command(PolicySet((annotated(policy("all", RULES)),), "anna"))
+    hosts.vps.command(PolicySet((policy("all", RULES),), "anna"))
     hosts.wait()
     return hosts
 
@@ -140,7 +128,7 @@ def test_two_hosts_that_publish_one_port_each_lead_to_their_own_container() -> N
         host.describe(name, endpoints=(bridge,), published=("0.0.0.0 5432 80/tcp",))
         host.attach(name, addresses=(f"10.2.0.{last}/24",))
         host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{address}/24",), 0, 1376))
-    hosts.vps.command(PolicySet((annotated(policy("all", RULES)),), "anna"))
+    hosts.vps.command(PolicySet((policy("all", RULES),), "anna"))
     hosts.wait()
     for _, address, name in publishers:
         assert f"port 80 of name-{name} as port 5432" in hosts.vps.command(PolicyExplain(API, address, "5432"))
@@ -173,7 +161,9 @@ def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
 def test_sidecar_takes_the_routes_of_its_owner() -> None:
     host = host_with(policy("all", RULES))
     host.describe("sidecar", network_owner="web")
-    assert host.command(PolicyExplain("name-sidecar", LAN, "443")).startswith("allowed")
+    text = host.command(PolicyExplain("name-sidecar", LAN, "443"))
+    assert text.startswith("denied")
+    assert "through Docker's bridge docker0" in text
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from core.types import Instant
 from core.views.policy_report.report import PolicyReport, policy_report
 from core.views.snapshot import Snapshot
 from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
-from tests.unit.core.policy.policy_host import annotated, policy
+from tests.unit.core.policy.policy_host import policy
 
 GATEWAY = Endpoint("docker_gwbridge", has_gateway=True, is_bridge=True)
 
@@ -60,8 +60,8 @@ def block(cidr: str, *excepts: str) -> dict[str, object]:
 
 
 def protecting(selected: str, *ingress: object, name: str = "", **spec: object) -> str:
-    """Return an annotated policy for one service."""
-    return annotated(policy(name or selected, {**service(selected), "ingress": ingress, **spec}, "shop"))
+    """Return a policy for one service."""
+    return policy(name or selected, {**service(selected), "ingress": ingress, **spec}, "shop")
 
 
 def section(report: PolicyReport, title: str) -> list[str]:

@@ -23,7 +23,6 @@ from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.agent.runtimes.docker.fake_port_hold import FakePortHold
 from tests.unit.core.containers.docker_host import DockerHost
-from tests.unit.core.policy.policy_host import annotated
 
 ID = "c" * 64
 POLICY = {
@@ -130,7 +129,7 @@ def test_network_is_recognised_by_its_driver(driver: str, is_ours: bool) -> None
 
 def test_container_does_not_start_if_its_ports_cannot_be_held(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     host, ports, join = DockerHost(), FakePortHold(), Join("e" * 64, "n1", "weave", True, "/run/sandbox", str(tmp_path))
-    host.command(PolicySet((annotated(json.dumps(POLICY)),), "root"))
+    host.command(PolicySet((json.dumps(POLICY),), "root"))
     host.plug(f"endpoint-{join.endpoint}", "10.32.0.7/24")
     ports.error = OSError(errno.EOPNOTSUPP, "not supported")
 

@@ -15,7 +15,7 @@ from core.events import ContainerGone, PolicySet
 from core.policy.coverage import CoveredStart
 from tests.unit.adapters.agent.runtimes.docker.fake_port_hold import FakePortHold
 from tests.unit.core.containers.docker_host import DockerHost
-from tests.unit.core.policy.policy_host import annotated, policy
+from tests.unit.core.policy.policy_host import policy
 
 HOLDER, SANDBOX = "endpoint-e1", "/run/docker/netns/1"
 POLICY = policy("db", {"podSelector": {"matchLabels": {"app": "db"}}})
@@ -24,7 +24,7 @@ POLICY = policy("db", {"podSelector": {"matchLabels": {"app": "db"}}})
 class Start:
     """A container whose endpoint has been created."""
 
-    def __init__(self, document: str = annotated(POLICY), *, is_left_over: bool = False) -> None:
+    def __init__(self, document: str = POLICY, *, is_left_over: bool = False) -> None:
         self.host, self.ports = DockerHost(), FakePortHold(is_left_over=is_left_over)
         self.host.command(PolicySet((document,), "root"))
         self._endpoint = self.host.plug(HOLDER, "10.32.0.7/24")
@@ -44,7 +44,7 @@ class Start:
 
 @pytest.mark.parametrize(
     ("document", "label", "is_held"),
-    [(annotated(POLICY), "app=db", True), (annotated(POLICY), "app=web", False), (POLICY, "app=db", False)],
+    [(POLICY, "app=db", True), (POLICY, "app=web", False)],
 )
 def test_only_a_covered_container_is_held_before_join_returns(document: str, label: str, is_held: bool) -> None:
     start = Start(document).identify(label)
