@@ -74,7 +74,11 @@ class PolicyPort:
     covers_egress: bool = False
     """See `Coverage`."""
     is_intact: bool = True
-    """All the pairs that it covers have their programs. Always True in the desired state."""
+    """All the pairs that it covers have their programs, and all its container's pairs may send from its
+    `bridge_addresses`. Always True in the desired state."""
+    bridge_addresses: tuple[str, ...] = ()
+    """Its container's addresses on Docker's bridges, ascending as text. A packet from one of them gets its
+    `BridgeClass` only if it comes from that container, so nobody can forge or inherit it."""
 
     stage = Stage.ADDRESS
 
@@ -176,6 +180,22 @@ class AddressClass:
 
 
 @dataclass(frozen=True, slots=True)
+class BridgeClass:
+    """The class of a local container's address on one of Docker's bridges.
+
+    It counts only on those bridges, because every host has the same addresses there.
+    """
+
+    address: str
+    """IPv4 or IPv6."""
+    class_id: ClassId
+
+    @property
+    def key(self) -> Key:
+        return ("bridge", self.address)
+
+
+@dataclass(frozen=True, slots=True)
 class BlockClass:
     """The class of the remaining addresses in a CIDR. The longest prefix wins; the default is `ANY_CLASS`."""
 
@@ -187,7 +207,7 @@ class BlockClass:
         return ("block", self.cidr)
 
 
-PolicyEntry = PolicyRule | AddressClass | BlockClass
+PolicyEntry = PolicyRule | AddressClass | BridgeClass | BlockClass
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,17 +34,21 @@ def observe_port(
 ) -> Iterator[PolicyPort]:
     """Yield the policy state of a veth pair, if it has any, given its objects and its host end. Raises: OSError.
 
-    `all_pairs` returns the host's veth pairs, and is called only for a covered container.
+    `all_pairs` returns the host's veth pairs, and is called only for a container that is covered or has
+    addresses on Docker's bridges.
     """
     policy, coverage = programs.policy.port(link.index), programs.secondaries.coverage(link.index)
     for item in pair[:1]:
         if policy is not None and isinstance(item, ContainerVeth | LibnetworkVeth):
+            on_bridges = programs.bridge_sources.addresses(link.index)
+            is_covered = not any(coverage) or programs.secondaries.is_intact(link, all_pairs())
             yield PolicyPort(
                 *(item.container, item.ifname, item.host_ifname, policy.into, policy.out_of, policy.addresses),
                 may_forward=policy.may_forward,
                 covers_ingress=coverage.ingress,
                 covers_egress=coverage.egress,
-                is_intact=not any(coverage) or programs.secondaries.is_intact(link, all_pairs()),
+                is_intact=is_covered and (not on_bridges or programs.bridge_sources.is_intact(link, all_pairs())),
+                bridge_addresses=on_bridges,
             )
 
 
@@ -70,6 +74,7 @@ def remove(item: PolicyObject, programs: Programs) -> bool:
     if isinstance(item, PolicyPort) and (link := find(item.host_ifname)):
         # This comes first, so that the secondary interfaces never lack policies while another interface has them.
         programs.secondaries.set(link.index, UNCOVERED)
+        programs.bridge_sources.remove(link.index)
         existed = maps.remove_port(link.index)
     elif isinstance(item, EgressFirewall):
         existed = egress_policy.remove()
@@ -90,11 +95,12 @@ def _ensure_port(item: PolicyPort, bridge: str, programs: Programs) -> None:
     if item.out_of != NO_SET:
         # Add the rule first, so that no packet bypasses the egress check.
         egress_policy.ensure_routing_rule(bridge)
-    maps, ifindex = programs.policy, find_created(item.host_ifname).index
-    maps.set_port(ifindex, PortPolicy(item.into, item.out_of, item.addresses, item.may_forward))
+    maps, link = programs.policy, find_created(item.host_ifname)
+    maps.set_port(link.index, PortPolicy(item.into, item.out_of, item.addresses, item.may_forward))
     # A held port is released once it has its programs, so they come after the policies.
-    programs.secondaries.set(ifindex, item.coverage)
-    if any(item.coverage):
+    programs.secondaries.set(link.index, item.coverage)
+    has_new_sources = programs.bridge_sources.set(link, item.bridge_addresses)
+    if any(item.coverage) or has_new_sources:
         maps.bump_epoch()
     if item.out_of == NO_SET:
         _drop_routing_rule(maps)

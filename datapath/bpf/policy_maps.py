@@ -21,6 +21,7 @@ from core.kernel.policy_objects import (
     NO_SET,
     AddressClass,
     BlockClass,
+    BridgeClass,
     ClassId,
     DropReason,
     PolicyChange,
@@ -34,6 +35,8 @@ from datapath.bpf import syscall
 
 NAMES = ("home", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
 """The maps that network policy uses; `home` holds the epoch."""
+BRIDGE_CLASSES = "bridge_classes"
+"""A further one, which only the programs on secondary interfaces hold."""
 KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")
 """`struct policy_sets`: the ifindex, the ingress and egress policy sets, and the tag."""
@@ -104,7 +107,7 @@ class PolicyMaps:
         if value is None:
             return None
         _, into, out_of, _ = SIDE.unpack_from(value)
-        addresses = tuple(sorted(_address_text(key) for key, owner in self._addresses.items() if owner == ifindex))
+        addresses = tuple(sorted(unpacked_address(key) for key, owner in self._addresses.items() if owner == ifindex))
         may_forward = syscall.map_lookup(self._maps["forwarders"], KEY.pack(ifindex), KEY.size) is not None
         return PortPolicy(SetId(into), SetId(out_of), addresses, may_forward)
 
@@ -149,7 +152,9 @@ class PolicyMaps:
     def entries(self) -> Iterator[PolicyEntry]:
         """Yield all entries of the tables; 100,000 take about a second."""
         for key, value in self._items("classes", ADDRESS_SIZE, KEY.size):
-            yield AddressClass(_address_text(key), ClassId(KEY.unpack(value)[0]))
+            yield AddressClass(unpacked_address(key), ClassId(KEY.unpack(value)[0]))
+        for key, value in self._items(BRIDGE_CLASSES, ADDRESS_SIZE, KEY.size):
+            yield BridgeClass(unpacked_address(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("blocks", PREFIX.size, KEY.size):
             yield BlockClass(_cidr(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("rules", RULE.size, KEY.size):
@@ -180,7 +185,7 @@ class PolicyMaps:
         """Return the recent drops, newest first."""
         now = time.clock_gettime_ns(time.CLOCK_MONOTONIC)
         recent = []
-        addresses = {ifindex: _address_text(key) for key, ifindex in self._addresses.items()}
+        addresses = {ifindex: unpacked_address(key) for key, ifindex in self._addresses.items()}
         for key, value in self._items("refusals", REFUSAL.size, REFUSED.size):
             source, destination, set_id, port, protocol, why = REFUSAL.unpack(key)
             reason = why if why >= min(DropReason) else 0
@@ -189,8 +194,8 @@ class PolicyMaps:
                 PolicyDrop(
                     set_id=NO_SET if reason else SetId(set_id),
                     is_into=why == BY_INGRESS,
-                    source=_address_text(source),
-                    destination=_address_text(destination),
+                    source=unpacked_address(source),
+                    destination=unpacked_address(destination),
                     protocol=protocol,
                     port=int.from_bytes(port.to_bytes(2, "little"), "big"),
                     packets=packets,
@@ -248,6 +253,8 @@ def _element(entry: PolicyEntry) -> tuple[str, bytes, bytes]:
     match entry:
         case AddressClass(address, class_id):
             return "classes", packed_address(address), KEY.pack(class_id)
+        case BridgeClass(address, class_id):
+            return BRIDGE_CLASSES, packed_address(address), KEY.pack(class_id)
         case BlockClass(cidr, class_id):
             network = ipaddress.ip_network(cidr)
             bits = network.prefixlen + (IPV4_BITS if network.version == 4 else 0)
@@ -265,7 +272,8 @@ def packed_address(address: str) -> bytes:
     return IPV4_PREFIX + parsed.packed if parsed.version == 4 else parsed.packed
 
 
-def _address_text(packed: bytes) -> str:
+def unpacked_address(packed: bytes) -> str:
+    """Return a `struct address` as text."""
     if packed.startswith(IPV4_PREFIX):
         return str(ipaddress.IPv4Address(packed[12:]))
     return str(ipaddress.IPv6Address(packed))
@@ -273,4 +281,4 @@ def _address_text(packed: bytes) -> str:
 
 def _cidr(key: bytes) -> str:
     bits, address = PREFIX.unpack(key)
-    return f"{_address_text(address)}/{bits - IPV4_BITS if address.startswith(IPV4_PREFIX) else bits}"
+    return f"{unpacked_address(address)}/{bits - IPV4_BITS if address.startswith(IPV4_PREFIX) else bits}"

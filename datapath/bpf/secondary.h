@@ -5,10 +5,12 @@
 // primary one. The pair identifies the container, so its address on that bridge is never needed. Both directions pass
 // this point untranslated, so nothing is deferred to the host's stack, and the host is an address like any other.
 //
+// Selectors match the other local containers by their addresses on the bridge (`neighbour_class`).
+//
 // These frames pass without a verdict of the rules:
 //
 //   all, if the map has no entry or the primary interface has no policies
-//   connections in a direction that no annotated policy restricts (`covers_ingress`, `covers_egress`)
+//   connections in a direction that is not covered (`covers_ingress`, `covers_egress`)
 //   ARP, neighbour discovery, and queries to the host's DNS servers
 //
 // `secondary_interfaces.py` writes the map and attaches the programs.
@@ -16,6 +18,7 @@
 // Included by weave.bpf.c after policy.h, whose types it uses.
 
 #define RESOLVERS_MAX 6
+#define BRIDGE_SOURCES_MAX 65536
 #define DNS_PORT 53
 // A connection's key has the container's tag at this bit of `scoped_protocol`. Otherwise the verdict at the sender would
 // also count at the receiver, and on the overlay.
@@ -29,6 +32,12 @@ struct secondary {
 
 // By host-side ifindex. A covered primary interface has an entry too, which only the agent reads.
 MAP(secondaries, BPF_MAP_TYPE_HASH, __u32, struct secondary, POLICY_PORTS_MAX, BPF_F_NO_PREALLOC);
+
+// The classes of local containers' addresses on Docker's bridges.
+MAP(bridge_classes, BPF_MAP_TYPE_HASH, struct address, __u32, OWNERS_MAX, BPF_F_NO_PREALLOC);
+// The secondary interfaces from which such an address may come. The value, which only the agent reads, is the primary one.
+struct bridge_source { struct address address; __u32 ifindex; __u32 zero; };
+MAP(bridge_sources, BPF_MAP_TYPE_HASH, struct bridge_source, __u32, BRIDGE_SOURCES_MAX, BPF_F_NO_PREALLOC);
 
 static __always_inline int is_same_address(const struct address *one, const struct address *other)
 {
@@ -56,6 +65,15 @@ static __always_inline int claims_overlay_address(const struct packet *packet, c
 	return bpf_map_lookup_elem(&classes, &addrs->from) && (packet->is_opening || !find_flow(&packet->key));
 }
 
+// Return the class of the local container at the remote end; 0 if there is none. A bridged frame keeps the ifindex of the
+// port on which it has arrived, so a neighbour that forges or inherits the address does not get the class.
+static __always_inline __u32 neighbour_class(const struct __sk_buff *skb, const struct address *remote, int is_sending)
+{
+	struct bridge_source source = { .address = *remote, .ifindex = skb->ingress_ifindex };
+	__u32 *class = bpf_map_lookup_elem(&bridge_classes, &source.address);
+	return class && (is_sending || bpf_map_lookup_elem(&bridge_sources, &source)) ? *class : 0;
+}
+
 // Return whether the policies allow an IP packet. If not, `denial` says why.
 static __always_inline int allows_on_secondary(struct __sk_buff *skb, const struct secondary *secondary, const struct policy_port *primary,
 					       const struct addresses *addrs, int is_sending, struct denial *denial)
@@ -77,6 +95,7 @@ static __always_inline int allows_on_secondary(struct __sk_buff *skb, const stru
 		own->egress = primary->sets.egress;
 	parties.egress = parties.sender.egress;
 	parties.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);
+	parties.neighbour_class = neighbour_class(skb, remote, is_sending);
 	forget_contents(skb, &parties, sizeof(parties));
 
 	if (parties.receiver.ingress && claims_overlay_address(&packet, addrs))

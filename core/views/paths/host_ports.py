@@ -134,7 +134,9 @@ class HostPorts:
             return verdict
         cidr = self._source.cidr_on(network)
         clients = [cidr.address] if cidr else None
-        direct = self._interfaces.enter(target, network, clients, self._port_numbered(binding.port))
+        direct = self._interfaces.enter(
+            target, network, clients, self._port_numbered(binding.port), self._source.identity_on(network)
+        )
         if direct.outcome is verdict.outcome:
             return verdict
         return verdict + note(f"with 'userland-proxy: false', it keeps its address, and ingress is {direct.outcome}")

@@ -169,8 +169,13 @@ class KnownContainer:
         return self.cidr_on(network) is not None
 
     def cidr_on(self, network: str) -> Cidr | None:
-        """Return its address on one of Docker's own networks, if that is known."""
+        """Return its address on one of Docker's own networks, if that is known; preferably the IPv4 one."""
         return dict(other_addresses(self.record)).get(network) if self.record else None
+
+    def identity_on(self, network: str) -> Address | None:
+        """Return the overlay address whose selectors it has on one of Docker's networks; None if none match there."""
+        is_known = self.record is not None and network in self.record.bridges and self.cidr_on(network) is not None
+        return self.overlay_address if is_known else None
 
     def network_with(self, address: Address) -> str:
         """Return the one of Docker's own networks on which it has an address; empty if there is none."""
@@ -179,16 +184,16 @@ class KnownContainer:
 
 
 class Neighbourhood:
-    """The networks of some containers on the overlay. A query does not take longer if there are more containers."""
+    """The networks of some containers, with their bridges. A query takes no longer if there are more containers."""
 
     def __init__(self, containers: Iterable[KnownContainer]) -> None:
-        self._links = {link for container in containers for link in container.overlay_links}
+        self._links = {link for container in containers for link in container.links}
 
     def excludes(self, other: KnownContainer) -> bool:
         """Return whether another container reaches none of them. False while either side has no known address."""
         if not self._links or not other.interfaces:
             return False
-        return self._links.isdisjoint(other.overlay_links)
+        return self._links.isdisjoint(other.links)
 
 
 def are_neighbours(one: Cidr, other: Cidr) -> bool:

@@ -59,6 +59,8 @@ class Path:
     """The address of the source's host on `docker_gwbridge`, if that is known."""
     export: tuple[ServiceStatus, PeerName, EndpointStatus] | None = None
     """The export, its host and the endpoint through which an external client reaches the target."""
+    host_bridge: str = ""
+    """The bridge on which the target's own host connects to it."""
 
     @property
     def bridge(self) -> str:

@@ -51,6 +51,8 @@ class PolicyChecks:
         """Return None for a connection that only crosses the overlay, without NAT or exemptions."""
         if self._path.export:
             return self._hosts.to_endpoint(*self._path.export, self._source.addresses)
+        if self._path.host_bridge:
+            return self._interfaces.enter(self._target, self._path.host_bridge, [PROXY_ADDRESS], self._port)
         if self._path.bridge:
             return self._interfaces.across_bridge(self._source, self._target, self._path.bridge, self._port)
         if self._source.is_unattached:
@@ -127,11 +129,16 @@ class PolicyChecks:
 
     def _through_bridge(self, network: str, destination: Address, resolvers: Sequence[Address]) -> Verdict:
         """The source sends the connection through one of Docker's networks."""
-        if neighbour := self._neighbour_at(destination):
-            target, targets_network = neighbour
-            if targets_network == network:
-                return self._interfaces.across_bridge(self._source, target, network, self._port)
-        return self._leave(network, destination, resolvers) + self._beyond_bridge(destination)
+        neighbour = self._neighbour_at(destination)
+        if neighbour is None:
+            return self._leave(network, destination, resolvers) + self._beyond_bridge(destination)
+        target, targets_network = neighbour
+        if self._source.is_on(targets_network):
+            return self._interfaces.across_bridge(self._source, target, targets_network, self._port)
+        leaving = self._interfaces.leave(
+            self._source, network, destination, self._port, target.identity_on(targets_network)
+        )
+        return leaving + self._beyond_bridge(destination)
 
     def _beyond_bridge(self, destination: Address) -> Verdict:
         """The source's host routes the connection from one of Docker's networks, and masquerades it."""

@@ -33,6 +33,8 @@ class Kind(Enum):
     OUTSIDE = auto()
     IMPORT = auto()
     PUBLISHED = auto()
+    HOST = auto()
+    """The host's own programs, at a port that is published on localhost or an address on a user-defined bridge."""
     EXPORT = auto()
     BINDINGS = auto()
     """The published ports that the description of a container has no room for."""

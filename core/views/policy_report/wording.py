@@ -23,12 +23,14 @@ TEMPLATES = {
     Kind.OUTSIDE: "{sources} to the outside",
     Kind.IMPORT: "{sources} to the import {subject}",
     Kind.PUBLISHED: "the published port {subject} of {targets}",
+    Kind.HOST: "the host's own programs to {targets}",
     Kind.EXPORT: "the export {subject} to {targets}",
     Kind.BINDINGS: f"any published ports of {{targets}} beyond its first {PUBLISHED_MAX} bindings",
     Kind.UNPUBLISHED: "{targets}, whose networks no host has published",
     Kind.BUDGET: "{subject}, because the report has reached its limit of work",
     Kind.OVERRULED: "what Kubernetes overrules",
 }
+ADMIT_HOST = "to admit them, such as a proxy on the host's network, add 'ipBlock: {cidr: 127.0.0.1/32}' under 'from'"
 PATHS = {Kind.PAIR: "of their networks", Kind.OUTSIDE: "addresses", Kind.IMPORT: "of its hosts"}
 """What the paths of one line differ in. For the other kinds, that is the client."""
 
@@ -78,6 +80,8 @@ class Wording:
             needs = needed_services(change.sources, change.targets, self._paths.snapshot.context.config.domain)
             if lost := abridged_set(f"{client} depends on {server}" for client, server in needs):
                 line += f"; {lost}"
+            if change.kind is Kind.HOST:
+                line += f"; {ADMIT_HOST}"
         return line
 
     def _clients(self, clients: Sequence[KnownContainer]) -> str:

@@ -11,12 +11,13 @@ from core.kernel.policy_objects import (
     NO_SET,
     AddressClass,
     BlockClass,
+    BridgeClass,
     ClassId,
     PolicyChange,
     PolicyRule,
     SetId,
 )
-from datapath.bpf.policy_maps import NAMES, PolicyMaps, PortPolicy
+from datapath.bpf.policy_maps import BRIDGE_CLASSES, NAMES, PolicyMaps, PortPolicy
 from tests.kernel.bpf.empty_maps import small_maps
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -26,13 +27,14 @@ SET, CLASS = SetId(0xFFFF_FFFF), ClassId(7)
 
 @pytest.fixture
 def maps() -> Iterator[dict[str, int]]:
-    with small_maps(NAMES) as created:
+    with small_maps((*NAMES, BRIDGE_CLASSES)) as created:
         yield created
 
 
 def test_entries_of_both_ip_versions_and_all_port_prefixes_round_trip(maps: dict[str, int]) -> None:
     entries = (
         *(AddressClass(address, CLASS) for address in ("10.32.0.1", "fd00::1")),
+        *(BridgeClass(address, CLASS) for address in ("10.32.0.1", "fd00::2")),
         *(BlockClass(cidr, CLASS) for cidr in ("0.0.0.0/0", "192.0.2.128/25", "::/0", "fd00::/8")),
         PolicyRule(SET, CLASS, ANY_PROTOCOL, 0, 0, is_allowed=False),
         PolicyRule(SET, CLASS, 17, 0, 0, is_allowed=True),

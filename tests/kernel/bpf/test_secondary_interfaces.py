@@ -16,6 +16,7 @@ from core.kernel.policy_objects import (
     UNCOVERED,
     AddressClass,
     BlockClass,
+    BridgeClass,
     ClassId,
     Coverage,
     DropReason,
@@ -287,6 +288,52 @@ def test_container_keeps_the_dns_servers_of_its_start(host: BridgedHost, monkeyp
         monkeypatch.setattr(secondaries, "_resolvers", lambda servers=servers: servers)
         container.enforce(DENY_ALL, DENY_ALL)
         assert_sends(container, host, GATEWAY, port=53, arrives=True)
+
+
+def admit_neighbour(host: BridgedHost, neighbour: Container, number: int) -> SetId:
+    """Return a set that allows only the class of a container on the bridge."""
+    rule = PolicyRule(SetId(number), ClassId(number), 0, 0, 0, is_allowed=True)
+    host.create(PolicyChange((rule, BridgeClass(neighbour.address, ClassId(number))), ()))
+    neighbour.port = replace(neighbour.port, bridge_addresses=(neighbour.address,))
+    neighbour.enforce(NO_SET, NO_SET, ingress=False, egress=False)
+    return rule.set_id
+
+
+def test_selectors_match_a_neighbour_in_both_directions(host: BridgedHost) -> None:
+    site, proxy, stranger = host.container(), host.container(), host.container()
+    only_proxy = admit_neighbour(host, proxy, 50)
+    site.enforce(only_proxy, only_proxy)
+    for other, arrives in ((proxy, True), (stranger, False)):
+        assert_sends(other, site, site.address, arrives=arrives)
+        assert_sends(site, other, other.address, arrives=arrives)
+    host.restart()
+    assert (proxy.observed(), has_programs(proxy)) == (proxy.port, False)
+    assert_sends(proxy, site, site.address, arrives=True)
+
+
+def test_next_holder_of_a_neighbours_address_does_not_inherit_its_class(host: BridgedHost) -> None:
+    site, proxy, heir = host.container(), host.container(), host.container(is_bridged=False)
+    site.enforce(admit_neighbour(host, proxy, 51), NO_SET, egress=False)
+    ip(host, f"link delete {proxy.secondary}")
+    heir.address = proxy.address
+    heir.connect_to_bridge()
+    assert_sends(heir, site, site.address, arrives=False)
+
+
+def test_neighbours_new_pair_is_reported_and_gets_its_class(host: BridgedHost) -> None:
+    site, proxy = host.container(), host.container()
+    site.enforce(admit_neighbour(host, proxy, 52), NO_SET, egress=False)
+    ip(host, f"link delete {proxy.secondary}")
+    with contextlib.closing(host.run(lambda: Monitor(is_covered=host.driver.is_covered))) as monitor:
+        proxy.connect_to_bridge()
+        eventually(lambda: proxy.port.host_ifname in host.run(monitor.read).interfaces)
+    assert not proxy.observed().is_intact
+    assert host.execute(Verb.CHANGE, proxy.port) == Done()
+    assert proxy.observed() == proxy.port
+    assert_sends(proxy, site, site.address, arrives=True)
+
+    assert host.execute(Verb.CHANGE, replace(proxy.port, bridge_addresses=())) == Done()
+    assert_sends(proxy, site, site.address, arrives=False)
 
 
 def test_next_agent_inherits_the_coverage_and_reset_removes_it(host: BridgedHost) -> None:
