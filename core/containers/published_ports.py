@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from typing import NamedTuple
 
 from core.formats.numbers import whole_number
@@ -38,6 +39,26 @@ def published_texts(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]
     """Return the first valid bindings, given the host's address, the host's port and `80/tcp` for each."""
     ports = sorted(published_ports(map(" ".join, bindings)), key=lambda port: (port.host_port, port))[:PUBLISHED_MAX]
     return tuple(f"{address_text(it.address)} {it.host_port} {it.port}/{it.protocol}" for it in ports)
+
+
+def udp_ranges(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
+    """Return the container's UDP ports in all of its bindings, as ranges such as `7000-7010`.
+
+    Beyond `PUBLISHED_MAX` ranges, the narrowest gaps between them are filled, so that no port is missing.
+    """
+    ports = sorted({it.port for it in published_ports(map(" ".join, bindings)) if it.protocol == "udp"})
+    gaps = [(before, after) for before, after in pairwise(ports) if after > before + 1]
+    widest = sorted(sorted(gaps, key=lambda gap: gap[0] - gap[1])[: PUBLISHED_MAX - 1])
+    edges = [*ports[:1], *(edge for gap in widest for edge in gap), *ports[-1:]]
+    return tuple(f"{first}-{last}" for first, last in zip(edges[::2], edges[1::2], strict=True))
+
+
+def read_ranges(texts: Iterable[str]) -> Iterator[tuple[int, int]]:
+    """Parse the result of `udp_ranges`, and skip malformed entries."""
+    for text in texts:
+        first, last = (whole_number(part, 1, PORT_MAX) for part in text.partition("-")[::2])
+        if first and last:
+            yield first, last
 
 
 def published_ports(texts: Iterable[str]) -> Iterator[PublishedPort]:

@@ -27,6 +27,12 @@ NO_SET = SetId(0)
 """No policy selects the container in this direction."""
 ANY_CLASS = ClassId(0)
 """In a rule: every class that has no rule of its own. For an address: no policy mentions it."""
+PUBLISHED_PORTS, EXPORTED_PORTS = ClassId(1), ClassId(2)
+"""No address has these classes. In an ingress set, their rules list the container's UDP ports that Docker publishes,
+and those to which an export forwards. Such a port never opens a flow to a peer that the set denies, or the datagrams of
+a banned client would pass as replies to those of its server."""
+RESERVED_IDS = 16
+"""No set or class of addresses has a lower ID."""
 ANY_PROTOCOL = 0
 """Every IP protocol, also those without ports, such as ICMP."""
 PORT_BITS = 16

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from hashlib import blake2b
 
+from core.kernel.policy_objects import RESERVED_IDS
+
 
 def digest(content: object, size_bytes: int = 8) -> int:
     """Return a non-zero hash of a value whose `repr` describes it completely."""
@@ -42,7 +44,7 @@ class Numbers:
         if known is not None:
             return known
         number = digest(content, 4)
-        while number in self._contents:
+        while number < RESERVED_IDS or number in self._contents:
             number = digest((number, content), 4)
         self._contents[number], self._numbers[content] = content, number
         return number

@@ -101,7 +101,7 @@ static __always_inline int allows_on_secondary(struct __sk_buff *skb, const stru
 	if (parties.receiver.ingress && claims_overlay_address(&packet, addrs))
 		return deny(addrs, OVERLAY_ADDRESS, denial);
 	return is_group(&to) ? allows_untracked(skb, &packet, addrs, &parties, denial)
-			     : allows_in_connection(host, &packet, addrs, &parties, denial);
+			     : allows_in_connection(host, &packet, addrs, &parties, PUBLISHED_PORTS, denial);
 }
 
 // Return whether a frame may pass a secondary interface, and log it if not.

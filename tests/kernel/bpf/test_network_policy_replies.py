@@ -11,7 +11,15 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.policy_objects import ANY_PROTOCOL, NO_SET, AddressClass, BlockClass, ClassId, EgressRule
+from core.kernel.policy_objects import (
+    ANY_PROTOCOL,
+    EXPORTED_PORTS,
+    NO_SET,
+    AddressClass,
+    BlockClass,
+    ClassId,
+    EgressRule,
+)
 from tests.kernel.datapath_world import Namespace, ip
 from tests.kernel.policy_world import DENY_ALL, FAR, ONE, PORTS, SERVICES, THREE, TWO, UDP, PolicyWorld, rule
 from tests.kernel.services_world import GATEWAY
@@ -126,6 +134,22 @@ def test_outgoing_stream_survives_although_the_first_policy_has_guessed_its_init
     assert talk(outside, container)
     enforce_with_open_egress(world, {address: (DENY_ALL, egress)})
     assert talk(container, outside)
+
+
+@pytest.mark.parametrize("egress", [NO_SET, ALLOW_ALL])
+@pytest.mark.parametrize("address", [THREE, TWO], ids=["on the gateway", "on another host"])
+def test_exported_port_opens_no_flow_to_a_banned_client(
+    world: PolicyWorld, bind: Bind, address: str, egress: int
+) -> None:
+    server, client = bind(world.containers[address], address), bind(world.out, world.client)
+    exported = rule(SOME_RULES, EXPORTED_PORTS, UDP, server.getsockname()[1], 16)
+    enforce_with_open_egress(world, {address: (ALLOW_ALL, egress)})
+    assert talk(client, server)
+    world.enforce({address: (SOME_RULES, egress)}, rule(ALLOW_ALL, 0), exported, outside=TO_ANYWHERE)
+    for _ in range(2):
+        arrives(server, client)
+        assert not arrives(client, server)
+    assert talk(bind(world.containers[address], address), client)
 
 
 def test_new_outgoing_stream_needs_no_ingress_rule(world: PolicyWorld, bind: Bind) -> None:

@@ -13,6 +13,7 @@ import pytest
 from core.kernel.objects import ContainerVeth, Done, Op, Verb
 from core.kernel.policy_objects import (
     NO_SET,
+    PUBLISHED_PORTS,
     UNCOVERED,
     AddressClass,
     BlockClass,
@@ -37,6 +38,7 @@ from tests.kernel.bridged_container import (
     ONLY_PORT,
     OTHER_PORT,
     PORT,
+    UDP,
     BridgedHost,
     Container,
     assert_sends,
@@ -288,6 +290,27 @@ def test_container_keeps_the_dns_servers_of_its_start(host: BridgedHost, monkeyp
         monkeypatch.setattr(secondaries, "_resolvers", lambda servers=servers: servers)
         container.enforce(DENY_ALL, DENY_ALL)
         assert_sends(container, host, GATEWAY, port=53, arrives=True)
+
+
+@pytest.mark.parametrize(
+    ("is_published", "block"), [(True, "127.0.0.1/32"), (True, "192.0.2.0/24"), (False, "192.0.2.0/24")]
+)
+def test_published_port_opens_a_flow_only_to_a_peer_that_it_admits(
+    host: BridgedHost, is_published: bool, block: str
+) -> None:
+    server, is_admitted = host.container(), block.startswith("127.")
+    number = 60 + 2 * is_admitted + is_published
+    published = PolicyRule(
+        SetId(number), PUBLISHED_PORTS, UDP, PORT if is_published else OTHER_PORT, 16, is_allowed=True
+    )
+    admitting = PolicyRule(SetId(number), ClassId(number), 0, 0, 0, is_allowed=True)
+    host.create(PolicyChange((published, admitting, BlockClass(block, ClassId(number))), ()))
+    server.enforce(SetId(number), NO_SET, egress=False)
+    with bound(server, server.address, PORT) as own, bound(host, GATEWAY) as client:
+        own.sendto(b"x", client.getsockname())
+        client.sendto(b"x", own.getsockname())
+        is_expected = is_admitted or not is_published
+        assert receives(own, is_expected=is_expected) == is_expected
 
 
 def admit_neighbour(host: BridgedHost, neighbour: Container, number: int) -> SetId:
