@@ -141,6 +141,8 @@ class EgressFirewall:
     """Of every set in `sources`, ascending by `out_of`."""
     is_intact: bool = True
     """The table is complete and the routing rule exists. Always True in the desired state."""
+    covers_host: bool = False
+    """The rules also apply to connections to the host itself. False on a Kubernetes node."""
 
     stage = Stage.FIREWALL
 

@@ -98,7 +98,7 @@ class HostPorts:
             return self._through_own_service(service, client)
         published = self._published_at(self.sender, destination)
         if published is None:
-            return note("a container always reaches its own host, except for services and published ports")
+            return self._interfaces.egress_to_own_host(self._source, destination, self._port)
         target, binding = published
         cidr = target.cidr_on(_publishing_network(target))
         translated = cidr.address if cidr else USUAL_BRIDGE_ADDRESS
@@ -191,7 +191,9 @@ class HostPorts:
         ends = [(address, number) for address, number in ends if is_v4(address) == is_v4(client)]
         for address, number in ends[:ENDPOINTS_MAX]:
             verdict = self._forwarding(service, address, number)
-            if self.host_with(address) != self.sender:
+            if self.host_with(address) == self.sender:
+                verdict += self._interfaces.egress_to_own_host(self._source, address, self._port_numbered(number))
+            else:
                 flow = (client, address, self._port_numbered(number))
                 is_allowed, (_headline, *lines) = policy_verdict(self._context, self._policy, flow, None)
                 verdict += Verdict.of((is_allowed, lines))

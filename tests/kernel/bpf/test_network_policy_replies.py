@@ -39,7 +39,7 @@ FOREIGN_NAT = f"""table ip other {{
     }}
     chain sources {{ type nat hook postrouting priority 100; ct status dnat ip daddr {THREE} masquerade; }}
 }}"""
-Bind = Callable[[Namespace, str], socket.socket]
+Bind = Callable[..., socket.socket]
 _ports = itertools.count(20_000)
 
 
@@ -61,9 +61,9 @@ def bind() -> Iterator[Bind]:
     """Opens UDP sockets on ports that no earlier flow has used."""
     with contextlib.ExitStack() as stack:
 
-        def open_socket(namespace: Namespace, address: str) -> socket.socket:
+        def open_socket(namespace: Namespace, address: str, port: int = 0) -> socket.socket:
             sock = stack.enter_context(namespace.run(lambda: socket.socket(type=socket.SOCK_DGRAM)))
-            sock.bind((address, next(_ports)))
+            sock.bind((address, port or next(_ports)))
             return sock
 
         yield open_socket
@@ -207,6 +207,28 @@ def test_server_replies_to_its_own_host(world: PolicyWorld, bind: Bind) -> None:
     client, server = bind(world.a, GATEWAY), bind(world.containers[THREE], THREE)
     assert arrives(client, server)
     assert arrives(server, client)
+
+
+def test_container_outside_kubernetes_needs_a_rule_for_its_host_but_replies_to_it(
+    world: PolicyWorld, bind: Bind
+) -> None:
+    allowed, denied, broadcast = (bind(world.a, *it) for it in ((GATEWAY, 9001), (GATEWAY, 9002), ("0.0.0.0", 9003)))
+    port = allowed.getsockname()[1]
+    world.enforce(
+        {THREE: (DENY_ALL, SOME_RULES)}, outside={SOME_RULES: (EgressRule(True, f"{GATEWAY}/32", UDP, port, port),)}
+    )
+    world.apply(world.a, replace(world.egress_firewalls[world.a], covers_host=True))
+    container = bind(world.containers[THREE], THREE)
+    assert talk(container, allowed)
+    assert not arrives(container, denied)
+    assert talk(bind(world.a, GATEWAY, 9004), container)
+
+    to_host = world.a.sh("ip", "-brief", "link", "show", "weave").stdout.split()[2]
+    ip(world.a, "route add broadcast 10.32.0.200 dev weave table local")
+    ip(world.containers[THREE], f"neigh replace 10.32.0.200 lladdr {to_host} dev ethwe")
+    assert not arrives(container, broadcast, via="10.32.0.200")
+    world.apply(world.a, world.egress_firewalls[world.a])
+    assert arrives(container, broadcast, via="10.32.0.200")
 
 
 def test_allowed_address_that_is_translated_to_a_denied_one_stays_closed_without_the_table(world: PolicyWorld) -> None:

@@ -35,15 +35,16 @@ def test_routing_rule_follows_a_renamed_bridge() -> None:
 
 
 @pytest.mark.parametrize("damage", ["nft flush chain inet weave-policy refused", "ip rule del priority 50"])
+@pytest.mark.parametrize("covers_host", [False, True])
 @in_new_namespace
-def test_table_is_read_back_until_it_is_damaged(damage: str) -> None:
+def test_table_is_read_back_until_it_is_damaged(damage: str, covers_host: bool) -> None:
     rules = (
         EgressRule(False, "192.0.2.7/32"),
         EgressRule(True, "fd09::/64", 17, 53, 53),
         EgressRule(True, "0.0.0.0/0", 6, 80, 90),
     )
     sources = (("10.32.0.1", SetId(7)), ("fd00::1", SetId(7)))
-    wanted = EgressFirewall(("10.32.0.0/12",), sources, (EgressRules(SetId(7), rules),))
+    wanted = EgressFirewall(("10.32.0.0/12",), sources, (EgressRules(SetId(7), rules),), covers_host=covers_host)
     with closing(NftablesCache()) as cache:
         egress_policy.ensure(wanted, "weave")
         assert egress_policy.observe("weave", cache) == wanted

@@ -13,9 +13,12 @@ from core.events import AttachRequested, PolicyExplain, PolicySet
 from core.facts.keys import home_key, underlay_key
 from core.facts.types import HomeRecord, UnderlayRecord, put
 from core.kernel.plan import EXPOSED
+from core.policy.explain import parse_port
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, Instant, address_of
+from core.views.paths.host_ports import HostIndex, HostPorts
+from core.views.paths.paths import Paths
 from core.views.why.connection import explain_connection
 from tests.unit.core.containers.compose_hosts import ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
@@ -72,7 +75,8 @@ def covered() -> DockerHost:
         (API, "db", "90", "denied", "ingress of default/db"),
         ("2001:db8::1", "db", "80", "denied", "counts as 127.0.0.1"),
         ("127.0.0.1", "db", "90", "denied", "counts as 127.0.0.1"),
-        ("pod", HOST, "22", "allowed", "always reaches its own host"),
+        ("pod", HOST, "22", "denied", "egress of default/pod"),
+        ("pod", HOST, "5432/udp", "denied", "egress of default/pod"),
         ("pod", HOST, "5432", "denied", "counts as 127.0.0.1"),
         ("pod", LAN, "22", "denied", "egress of default/pod"),
         (HOST, "pod", "22", "allowed", "always reaches its own containers"),
@@ -105,8 +109,8 @@ def two_hosts() -> ComposeHosts:
 @pytest.mark.parametrize(
     ("source", "target", "port", "verdict", "detail"),
     [
-        ("near", HOST, "22", "allowed", "always reaches its own host"),
-        ("far", LAN, "22", "allowed", "always reaches its own host"),
+        ("near", HOST, "22", "denied", "egress of default/near"),
+        ("far", LAN, "22", "denied", "egress of default/far"),
         ("near", LAN, "22", "denied", "egress of default/near"),
         ("far", HOST, "22", "denied", "egress of default/far"),
         ("near", HOST, "5432", "denied", "counts as 127.0.0.1"),
@@ -302,7 +306,9 @@ def test_address_that_two_hosts_share_means_the_sources_own_host() -> None:
     for last, (host, name) in enumerate(((hosts.vps, "near"), (hosts.home, "far")), 2):
         host.attach(name, addresses=(f"10.2.0.{last}/24",))
         host.replica.policy._context.publisher.publish(underlay_key(), UnderlayRecord((f"{HOST}/24",), 0, 1376))
-    hosts.vps.command(PolicySet((policy("all", RULES),), "anna"))
     hosts.wait()
-    for name in ("near", "far"):
-        assert "always reaches its own host" in hosts.vps.command(PolicyExplain(name, HOST, "22"))
+    for name, host in (("near", hosts.vps), ("far", hosts.home)):
+        paths = Paths(hosts.vps.replica.snapshot(Instant(0, 0)))
+        source = next(it for it in paths.containers if it.is_called(name))
+        ports = HostPorts(paths.snapshot, HostIndex(paths.snapshot.facts, paths.containers), source, parse_port("22"))
+        assert ports.host_with(address_of(HOST)) == host.replica.config.peer
