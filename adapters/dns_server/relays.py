@@ -49,6 +49,8 @@ class RelaySockets:
         self.held = HeldQueries(now_ms)
         """The queries that wait until the container is identified."""
         self.querier: Querier | None = None
+        self.is_confined = False
+        """Its container must resolve no external names."""
         self.is_removed = False
         """It only forwards from now on."""
         self.close_at_ms = 0
@@ -93,12 +95,14 @@ class Relays:
         """Return whether `expire` has work to do."""
         return bool(self._active)
 
-    def open(self, key: str, sockets: Sequence[socket.socket], servers: Sequence[str]) -> None:
+    def open(
+        self, key: str, sockets: Sequence[socket.socket], servers: Sequence[str], *, is_confined: bool = False
+    ) -> None:
         """Serve a relay on new sockets; none if nothing is diverted any more."""
         old = self._by_key.pop(key, None)
         if sockets:
             relay = self._by_key[key] = RelaySockets(self._poll, sockets, servers, self._now_ms, self.outcomes)
-            relay.querier = self._queriers.get(key)
+            relay.querier, relay.is_confined = self._queriers.get(key), is_confined
             self.by_descriptor.update(dict.fromkeys(relay.descriptors, relay))
         if old is not None:
             old.close_at_ms, old.is_removed = self._now_ms() + DRAIN_MS, not sockets or old.querier is None

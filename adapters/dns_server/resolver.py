@@ -39,6 +39,8 @@ class Resolver:
         self.table = table
         self.servers: tuple[tuple[str, int], ...] = ()
         """The host's upstream servers."""
+        self.confined: frozenset[bytes] = frozenset()
+        """The addresses of the clients that must resolve no external names."""
         self.is_partial = False
         """The records of other hosts may still be missing."""
         self._upstream = upstream
@@ -59,6 +61,8 @@ class Resolver:
         reply = self._answer_by_source(query, client)
         if self.is_partial and _is_nxdomain(reply):
             return self._held.hold(query, client, self.answer_or_forward)
+        if reply is None and self.confined and packed_address(client.address) in self.confined:
+            return failure(query, REFUSED)
         return _forward(query, client, self._upstream, self.servers) if reply is None else reply
 
     def answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:
@@ -85,6 +89,9 @@ class Resolver:
             self._relays.record_activity(relay)
             return relay.held.hold(query, client, again)
         _, members, referral = self._resolve(name, relay.querier, client)
+        if relay.is_confined and referral is Referral.FORWARD and members:
+            # These are local containers, for which Docker would otherwise answer.
+            referral = None
         if referral is None:
             reply = self.table.answer_with(query, members, is_tcp=client.is_tcp)
         elif referral is not Referral.TABLE:
@@ -97,6 +104,9 @@ class Resolver:
         return reply if is_known or name.endswith(self.table.domain) else self._relay(relay, query, client)
 
     def _relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
+        # Docker knows the names on a proxied container's local networks, and a single label reaches no outsider's zone.
+        if relay.is_confined and not (relay.servers and len(labels_of(_name_of(query)) or ()) == 1):
+            return failure(query, REFUSED)
         if relay.servers:
             self._relays.record_activity(relay)
         return _forward(query, client, relay.upstream, relay.servers)

@@ -42,7 +42,7 @@ from adapters.shared.dns.control import packed, unpacker
 from adapters.shared.dns.relay import client_of
 from adapters.shared.options.dns import ServerOptions
 from core.dns.answer_types import Member, Membership
-from core.dns.queriers import Subnets
+from core.dns.queriers import Subnets, packed_address
 
 TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""
@@ -223,6 +223,8 @@ class Worker:
                 self._listeners.replace({name: self._received.pop(0) for name in values[0]})
             case "upstreams":
                 resolver.servers = tuple((host, port) for host, port in values[0])
+            case "confined":
+                resolver.confined = frozenset(map(packed_address, values[0]))
             case "begin":
                 self._next_table = self._new_table()
             case "names":
@@ -240,10 +242,10 @@ class Worker:
                 resolver.is_partial = False
                 self._held.release()
             case "relay":
-                key, count, servers = values
+                key, count, servers, is_confined = values
                 sockets, self._received = self._received[:count], self._received[count:]
                 # At the open file limit the kernel passes only some, and the container keeps its own DNS servers.
-                self._relays.open(key, sockets if len(sockets) == count else (), servers)
+                self._relays.open(key, sockets if len(sockets) == count else (), servers, is_confined=is_confined)
             case "client":
                 self._relays.describe(values[0], values[1] and client_of(values[1]))
             case "relays":

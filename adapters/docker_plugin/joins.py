@@ -70,6 +70,7 @@ class Joins:
             sandbox=sandbox and path_through(pid, sandbox),
             directory=path_through(pid, networks.docker_directory),
             is_named=is_named,
+            is_internal=not networks.has_way_out(network),
         )
         # The container's first lookup must not fail because the DNS server is still starting.
         with contextlib.suppress(AgentError):
@@ -95,7 +96,8 @@ class Joins:
         try:
             async with asyncio.timeout(API_S):
                 details = await self._docker.network(join.network_id) or {}
-                join = join._replace(network_name=str(details.get("Name") or join.network_name))
+                if details.get("Name"):
+                    join = join._replace(network_name=str(details["Name"]), is_internal=bool(details.get("Internal")))
                 for item in (details.get("Containers") or {}).values():
                     if item.get("EndpointID") == join.endpoint and item.get("Name"):
                         return join._replace(container=await self._docker.identity(str(item["Name"])))

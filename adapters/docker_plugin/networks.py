@@ -53,6 +53,8 @@ class Networks:
         self._without_relay: OrderedSet[str] = OrderedSet()
         self._names: dict[str, str] = {}
         """The names of Docker's networks, by ID. They are saved because the API is down while the daemon starts."""
+        self._with_way_out: OrderedSet[str] = OrderedSet()
+        """The IDs of the networks that are known not to be internal, which are saved for the same reason."""
         self.docker_directory = DOCKER_DIRECTORY
         """The daemon's data directory, which is saved for the same reason."""
         self._path = path
@@ -74,6 +76,7 @@ class Networks:
             self._routed = {subnet: dict(state.get(key, {})) for subnet, key in ROUTES.items()}
             self._without_relay = OrderedSet(state.get("without_relay", ()))
             self._names = dict(state.get("names", {}))
+            self._with_way_out = OrderedSet(state.get("with_way_out", ()))
             self.docker_directory = str(state.get("directory", DOCKER_DIRECTORY))
         except FileNotFoundError:
             pass
@@ -121,6 +124,10 @@ class Networks:
         """Return whether the options of a network leave the DNS relay enabled."""
         return network not in self._without_relay
 
+    def has_way_out(self, network: str) -> bool:
+        """Return whether Docker has reported that a network is not internal."""
+        return network in self._with_way_out
+
     def name_of(self, network: str) -> str:
         """Return the name of a network; empty if Docker has not reported it yet."""
         return self._names.get(network, "")
@@ -139,8 +146,9 @@ class Networks:
         names = {str(network.get("Id")): str(network.get("Name")) for network in networks}
         disabled = [str(item.get("Id")) for item in networks if not network_of(item).wants_relay]
         without_relay = OrderedSet((*self._without_relay, *filter(self._multicast.__contains__, disabled)))
-        if (names, without_relay) != (self._names, self._without_relay):
-            self._names, self._without_relay = names, without_relay
+        with_way_out = OrderedSet(str(item.get("Id")) for item in networks if not item.get("Internal"))
+        if (names, without_relay, with_way_out) != (self._names, self._without_relay, self._with_way_out):
+            self._names, self._without_relay, self._with_way_out = names, without_relay, with_way_out
             self._save_if_possible()
 
     def set_docker_directory(self, directory: str) -> None:
@@ -196,6 +204,7 @@ class Networks:
                 **{key: self._routed[subnet] for subnet, key in ROUTES.items()},
                 "without_relay": list(self._without_relay),
                 "names": self._names,
+                "with_way_out": list(self._with_way_out),
                 "directory": self.docker_directory,
             }
             atomic_write(self._path, json.dumps({**content, **more}).encode())

@@ -33,6 +33,7 @@ from core.kernel.objects import (
 )
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
+from core.policy.dns_confinement import DnsConfinement
 from core.policy.enforcement import Enforcement
 from core.types import Address, Cidr, Subnet, cidr_of
 from crdt.fact import Origin
@@ -51,12 +52,14 @@ class Interfaces:
         conflicts: AddressConflicts,
         exposure: Exposure,
         policy: Enforcement,
+        dns_confinement: DnsConfinement,
     ) -> None:
         self._context = context
         self._reconciler = reconciler
         self._conflicts = conflicts
         self._exposure = exposure
         self._policy = policy
+        self._dns_confinement = dns_confinement
         self.settings = InterfaceSettings(context)
         self._outdated: dict[AttachmentId, tuple[FactPosition, AttachmentRecord | None]] = {}
         """The records on disk from which addresses are about to be deleted, with what remains of them."""
@@ -270,7 +273,7 @@ class Interfaces:
         if attachment == EXPOSED:
             return self._exposure.objects(record)
         objects = attachment_objects(self._context.config, *attachment, record)
-        return self._policy.applied(self.settings.applied(objects))
+        return self._policy.applied(self._dns_confinement.applied(self.settings.applied(objects)))
 
     def _find(self, attachment: AttachmentId) -> tuple[FactPosition, AttachmentRecord] | None:
         stream = self._context.store.stream(self._context.facts.me)

@@ -31,6 +31,9 @@ PUBLISHED_PORTS, EXPORTED_PORTS = ClassId(1), ClassId(2)
 """No address has these classes. In an ingress set, their rules list the container's UDP ports that Docker publishes,
 and those to which an export forwards. Such a port never opens a flow to a peer that the set denies, or the datagrams of
 a banned client would pass as replies to those of its server."""
+HOST_RESOLVERS = ClassId(3)
+"""Nor has any address this class. An egress set has a rule for it if it allows some external address, and queries to
+the host's DNS servers then need no other rule."""
 RESERVED_IDS = 16
 """No set or class of addresses has a lower ID."""
 ANY_PROTOCOL = 0

@@ -14,8 +14,9 @@ from core.facts.types import ContainerRecord
 from core.policy.bypass import workload_in
 from core.policy.compiler import Tables
 from core.policy.coverage import PROXY_ADDRESS
-from core.policy.explain import ANY_CLIENT, admits
+from core.policy.explain import admits
 from core.policy.model import PROTOCOLS
+from core.policy.outside import ANY_CLIENT
 from core.types import PeerName
 
 

@@ -13,7 +13,7 @@ import errno
 import ipaddress
 import struct
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from core.kernel.policy_objects import (
@@ -116,8 +116,6 @@ class PolicyMaps:
         tag = self._tags.get(ifindex) or self._free_tag()
         side = SIDE.pack(ifindex, policy.into, policy.out_of, tag)
         keys = tuple(map(packed_address, policy.addresses))
-        ipv4 = next((key for key in keys if key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
-        ipv6 = next((key for key in keys if not key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
         self._update("tags", KEY.pack(tag), KEY.pack(ifindex))
         for key in keys:
             self._update("owners", key, side)
@@ -126,7 +124,7 @@ class PolicyMaps:
             self._update("forwarders", KEY.pack(ifindex), KEY.pack(1))
         else:
             syscall.map_delete(self._maps["forwarders"], KEY.pack(ifindex))
-        self._update("doors", KEY.pack(ifindex), side + ipv4 + ipv6)
+        self._update("doors", KEY.pack(ifindex), side + one_of_each_family(keys))
         self._tags[ifindex] = tag
         self._egress_interfaces.discard(ifindex)
         if policy.out_of != NO_SET:
@@ -270,6 +268,13 @@ def packed_address(address: str) -> bytes:
     """Return a `struct address`."""
     parsed = ipaddress.ip_address(address)
     return IPV4_PREFIX + parsed.packed if parsed.version == 4 else parsed.packed
+
+
+def one_of_each_family(packed: Sequence[bytes]) -> bytes:
+    """Return the first IPv4 and the first IPv6 address, each as a `struct address` that is 0 if there is none."""
+    ipv4 = next((key for key in packed if key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
+    ipv6 = next((key for key in packed if not key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
+    return ipv4 + ipv6
 
 
 def unpacked_address(packed: bytes) -> str:

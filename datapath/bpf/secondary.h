@@ -11,7 +11,7 @@
 //
 //   all, if the map has no entry or the primary interface has no policies
 //   connections in a direction that is not covered (`covers_ingress`, `covers_egress`)
-//   ARP, neighbour discovery, and queries to the host's DNS servers
+//   ARP, neighbour discovery, and queries to the host's DNS servers if the egress rules allow some external address
 //
 // `secondary_interfaces.py` writes the map and attaches the programs.
 //
@@ -45,7 +45,7 @@ static __always_inline int is_same_address(const struct address *one, const stru
 }
 
 // Return whether the remote end of a packet is one of the host's DNS servers. Docker's embedded server forwards queries
-// to them from inside the container, and DNS is exempt from network policy.
+// to them from inside the container.
 static __always_inline int is_resolver(const struct secondary *secondary, const struct packet *packet, __u32 remote)
 {
 	const struct address *address = remote == END_A ? &packet->key.a : &packet->key.b;
@@ -91,7 +91,9 @@ static __always_inline int allows_on_secondary(struct __sk_buff *skb, const stru
 	const struct address *remote = is_sending ? &addrs->to : &addrs->from;
 	if (secondary->covers_ingress)
 		own->ingress = primary->sets.ingress;
-	if (secondary->covers_egress && !is_resolver(secondary, &packet, is_sending ? other_end(packet.sender) : packet.sender))
+	int is_exempt_query = is_resolver(secondary, &packet, is_sending ? other_end(packet.sender) : packet.sender)
+			      && has_rule(primary->sets.egress, HOST_RESOLVERS, packet.key.protocol, 0);
+	if (secondary->covers_egress && !is_exempt_query)
 		own->egress = primary->sets.egress;
 	parties.egress = parties.sender.egress;
 	parties.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);

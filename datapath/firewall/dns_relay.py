@@ -16,6 +16,10 @@
 `notrack` bypasses Docker's own DNAT rules. Of several such tables the newest comes first, so a new DNS server takes
 over while the old one finishes its queries.
 
+A *sealed* relay forwards nothing, and its table also drops whatever would reach Docker's embedded server past it: at
+that server's own port, or from 127.0.0.12. If the host's resolver is on loopback, as systemd-resolved is, Docker
+forwards queries from the host's namespace, where no policy sees them.
+
 The table never outlasts the sockets. The kernel deletes it with the netlink socket that owns it, which is why the `nft`
 command cannot be used. Before Linux 5.12 tables have no owner: there, the first query that finds the port closed
 disables the table, and the resolver's retry gets through.
@@ -51,7 +55,8 @@ NEW_TABLE, GET_TABLE, NEW_CHAIN, NEW_RULE, NEW_SET = 0, 1, 3, 6, 9
 OWNER, DYNAMIC, APPEND, NESTED = 0x2, 0x20, 0x800, 0x8000
 """Flags of a table, a set, a message and an attribute."""
 GET_FLOW, DELETE_FLOW = 0x101, 0x102
-OUTPUT, ACCEPT, IPV4_ADDRESS_TYPE = 3, 1, 7
+OUTPUT, DROP, ACCEPT, IPV4_ADDRESS_TYPE = 3, 0, 1, 7
+CT_STATE, UNTRACKED = 0, struct.pack("=I", 1 << 6)
 RAW_PRIORITY, BEFORE_DOCKER_PRIORITY = -300, -101
 VERDICT, REGISTER, PORT_REGISTER = 0, 1, 2
 ICMP, TCP, UDP = b"\x01", b"\x06", b"\x11"
@@ -100,18 +105,19 @@ def run_in_container(netns: str, action: Callable[[], T]) -> T:
     return run_in(netns, run)
 
 
-def divert(address: str, udp_port: int, tcp_port: int) -> socket.socket:
+def divert(address: str, udp_port: int, tcp_port: int, *, is_sealed: bool = False) -> socket.socket:
     """Divert the queries for an address in the calling thread's namespace; return the socket that owns the table.
 
     Raises: OSError.
     """
     packed, ports = socket.inet_aton(address), (udp_port.to_bytes(2), tcp_port.to_bytes(2))
     owner = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_NETFILTER)
+    seal = _sealing_rules() if is_sealed else []
     try:
         try:
-            _install(owner, udp_port, _rewriting_chains(packed, *ports))
+            _install(owner, udp_port, _rewriting_chains(packed, *ports, seal))
         except PermissionError:
-            _install(owner, udp_port, _dnat_chains(packed, *ports))
+            _install(owner, udp_port, _dnat_chains(packed, *ports, seal))
             _forget_flows(packed)
     except OSError:
         owner.close()
@@ -188,13 +194,13 @@ def _table(name: str, chains: list[Chain], flags: int) -> bytes:
     )
 
 
-def _rewriting_chains(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[Chain]:
+def _rewriting_chains(address: bytes, udp_port: bytes, tcp_port: bytes, seal: list[bytes]) -> list[Chain]:
     (unreachable, reset), notrack = _close_if_refused(address, udp_port, tcp_port), _expression("notrack", b"")
     # The errors must match what the client has sent, or it would wait for its timeout.
     unreachable += _set(ICMP_QUOTED_DESTINATION, address, ICMP_CHECKSUM) + _set(
         ICMP_QUOTED_PORT, PORT_53, ICMP_CHECKSUM
     )
-    rules = [unreachable, reset, _accept_if_closed()]
+    rules = [unreachable, reset, _accept_if_closed(), *seal]
     # With Docker's own address, only the ports change.
     to_relay, from_address = (
         (_set(DESTINATION, RELAY, BOTH_CHECKSUMS), _set(SOURCE, address, BOTH_CHECKSUMS))
@@ -208,13 +214,13 @@ def _rewriting_chains(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[
     return [Chain("output", "route", RAW_PRIORITY, rules)]
 
 
-def _dnat_chains(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[Chain]:
+def _dnat_chains(address: bytes, udp_port: bytes, tcp_port: bytes, seal: list[bytes]) -> list[Chain]:
     rules = [_accept_if_closed()]
     dnat = _expression("nat", _attributes({1: 1, 2: FAMILIES["ip"], 3: REGISTER, 5: PORT_REGISTER}))
     for protocol, port in ((UDP, udp_port), (TCP, tcp_port)):
         rules.append(_is_query(address, protocol) + _constant(RELAY) + _constant(port, PORT_REGISTER) + dnat)
     return [
-        Chain("output", "filter", RAW_PRIORITY, _close_if_refused(address, udp_port, tcp_port)),
+        Chain("output", "filter", RAW_PRIORITY, [*_close_if_refused(address, udp_port, tcp_port), *seal]),
         Chain("divert", "nat", BEFORE_DOCKER_PRIORITY, rules),
     ]
 
@@ -233,14 +239,32 @@ def _close_if_refused(address: bytes, udp_port: bytes, tcp_port: bytes) -> list[
 
 
 def _accept_if_closed() -> bytes:
-    accept = _expression("immediate", _attributes({1: VERDICT}) + _nested(2, _nested(2, _attributes({1: ACCEPT}))))
     is_closed = _load(DESTINATION, len(RELAY)) + _expression("lookup", _attributes({1: CLOSED, 2: REGISTER}))
-    return _is(DESTINATION_PORT, PORT_53) + is_closed + accept
+    return _is(DESTINATION_PORT, PORT_53) + is_closed + _verdict(ACCEPT)
+
+
+def _sealing_rules() -> list[bytes]:
+    """Return the rules of a sealed relay. A query that a newer table has diverted is untracked, and must pass."""
+    is_tracked = _expression("ct", _attributes({1: REGISTER, 2: CT_STATE})) + _equals(UNTRACKED, is_negated=True)
+    is_from_forwarder = _is(SOURCE, socket.inet_aton(DNS_RELAY_SOURCE))
+    ways_past = (_is(DESTINATION_PORT, PORT_53, is_negated=True), is_from_forwarder)
+    return [
+        _is(DESTINATION, RELAY) + _is(PROTOCOL, protocol) + is_tracked + way + _verdict(DROP)
+        for protocol in (UDP, TCP)
+        for way in ways_past
+    ]
+
+
+def _verdict(code: int) -> bytes:
+    return _expression("immediate", _attributes({1: VERDICT}) + _nested(2, _nested(2, _attributes({1: code}))))
 
 
 def _is(field: Field, value: bytes, *, is_negated: bool = False) -> bytes:
-    comparison = _attributes({1: REGISTER, 2: int(is_negated)}) + _nested(3, client.attribute(1, value))
-    return _load(field, len(value)) + _expression("cmp", comparison)
+    return _load(field, len(value)) + _equals(value, is_negated=is_negated)
+
+
+def _equals(value: bytes, *, is_negated: bool) -> bytes:
+    return _expression("cmp", _attributes({1: REGISTER, 2: int(is_negated)}) + _nested(3, client.attribute(1, value)))
 
 
 def _load(field: Field, size: int) -> bytes:

@@ -2,7 +2,8 @@
 
 An interface must have its policies as soon as it comes up, unless they have just changed. After faults end, the
 kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. I38
-covers the time in between. On Docker's bridge, the same sets must apply, except on a Kubernetes node.
+covers the time in between. On Docker's bridge, the same sets must apply, except on a Kubernetes node. The DNS
+server must forward no queries for a container that may reach no external address.
 
 `expected_policies` says which policies a host must know. The peers are those of the agent's compiler, because it may
 attribute a contested address to either holder. I28 and I38 take them from the world.
@@ -16,11 +17,12 @@ from itertools import islice, product
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, RetryLater, Verb
-from core.kernel.policy_objects import NO_SET, SetId
+from core.kernel.policy_objects import NO_SET, PolicyPort, SetId
 from core.policy.equivalence_classes import Workload
+from core.policy.model import Action, Block, Tier
 from core.policy.parse_network_policy import DEFAULT_NAMESPACE
 from core.replica import Replica
-from core.types import Address, address_text, cidr_of
+from core.types import Address, address_of, address_text, cidr_of
 from sim.checks.expected_policies import expected_policies, expected_workload
 from sim.expected.state import Violation
 from sim.simulation import Simulation
@@ -33,6 +35,7 @@ OTHERS_MAX = 12
 """Number of peer addresses that each container is tested against."""
 TESTED_PORTS = ((6, 80), (6, 81), (17, 53), (1, 0))
 """The protocols and ports that are tested."""
+OUTSIDE = (address_of("203.0.113.9"), Workload(None))
 UNKNOWN = Workload(DEFAULT_NAMESPACE, (("app", "a"),))
 """A neighbour on a named network of which a host has not heard yet. It must not escape the policies that deny it."""
 
@@ -82,6 +85,7 @@ class PolicyChecks:
                 yield f"the policy tables of {host.name} are not as desired"
             yield from (f"I17: {leak} at {host.name}" for leak in _leaks(self._simulation, host, replica))
             yield from (f"I17: {fault} at {host.name}" for fault in _wrong_coverage(self._simulation, host, replica))
+            yield from (f"I17: {fault} at {host.name}" for fault in _wrong_recursion(self._simulation, host, replica))
             yield from _wrong_holders(host, replica, [other for other, _ in replicas])
 
 
@@ -126,6 +130,23 @@ def _wrong_coverage(simulation: Simulation, host: Host, replica: Replica) -> Ite
             if is_covered != (is_asked and not workload.cluster):
                 state = "apply" if is_covered else "are missing"
                 yield f"the {direction} policies of {container} {state} on Docker's bridge"
+
+
+def _wrong_recursion(simulation: Simulation, host: Host, replica: Replica) -> Iterator[str]:
+    """Yield the containers that resolve external names although no rule allows an external address, or the reverse."""
+    enforced = expected_policies(simulation, host, replica)
+    for item in host.kernel.observe() if host.is_serving else ():
+        if not isinstance(item, PolicyPort):
+            continue
+        policies = enforced.selecting(expected_workload(simulation, host, replica, item.container), is_into=False)
+        accepting = (rule for policy in policies for rule in policy.egress or () if rule.action is Action.ACCEPT)
+        only_selectors = all(rule.peers and not any(isinstance(it, Block) for it in rule.peers) for rule in accepting)
+        is_closed = only_selectors and any(policy.tier == Tier.NAMESPACE for policy in policies)
+        is_open = any(enforced.allows(policies, OUTSIDE, service, is_into=False) for service in TESTED_PORTS)
+        for address in item.addresses:
+            is_confined = address in host.confined_dns_clients
+            if is_open if is_confined else is_closed:
+                yield f"{item.container} resolves {'no ' * is_confined}external names from {address}"
 
 
 def _peers_of(replica: Replica, endpoint: EndpointId) -> list[tuple[Address, Workload]]:

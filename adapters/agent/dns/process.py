@@ -34,7 +34,7 @@ from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_NO_RECURSION_ADDRESS
 from core.dns.answer_types import NETWORK_KEY_PREFIX, NameAnswers
 from core.dns.status import STARTING, DnsServerStatus, Outcome
-from core.effects import Effect, ServeNames
+from core.effects import ConfineDnsClients, Effect, ServeNames
 from core.events import DnsServerStarted
 from core.log_level import LogLevel, WriteLog
 
@@ -117,8 +117,8 @@ class DnsServerProcess(AgentPart):
         return self._process.pid
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Handle `ServeNames`."""
-        return {ServeNames: self.serve}
+        """Handle `ServeNames` and `ConfineDnsClients`."""
+        return {ServeNames: self.serve, ConfineDnsClients: self.confine}
 
     async def start(self) -> None:
         """Open the sockets; then take over the worker of an earlier agent, or start one. Raises: DnsServerError."""
@@ -155,6 +155,12 @@ class DnsServerProcess(AgentPart):
     def serve(self, effect: ServeNames) -> None:
         """Queue names for the worker."""
         self._send(*(memoryview(message) for message in encode_effect(effect)))
+
+    def confine(self, effect: ConfineDnsClients) -> None:
+        """Tell the worker and the relays which clients must resolve no external names."""
+        self._send(memoryview(packed(["confined", effect.addresses])))
+        if self.relays is not None:
+            self.relays.confine(effect.relays)
 
     async def close(self, *, is_final: bool = False) -> None:
         """Disconnect from the worker. `is_final`: end it as well, because the host leaves the network for good."""

@@ -35,7 +35,7 @@ from adapters.shared.dns.relay import IDENTIFY_S, RELAYS_MAX, TCP_FORWARDERS, Re
 from adapters.shared.dns.sockets import enlarge_buffers, open_sockets
 from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.options.settings import Settings
-from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from core.defaults import DNS_RELAY_SOURCE, DOCKER_DNS_SERVER, ENDPOINT
 from core.dns.queriers import RelayClient
 from core.effects import Effect, SetRelay
 from core.health.diagnostic import ReportedProblem, alarm
@@ -62,8 +62,8 @@ class Diverter(Protocol):
     def run_in_container(self, netns: str, action: Callable[[], T]) -> T:
         """Return the result of `action` in a container's network namespace. Raises: OSError."""
 
-    def divert(self, address: str, udp_port: int, tcp_port: int) -> socket.socket:
-        """Divert the queries for an address, as long as the returned socket is open. Raises: OSError."""
+    def divert(self, address: str, udp_port: int, tcp_port: int, *, is_sealed: bool) -> socket.socket:
+        """Divert the queries for an address while the returned socket is open. Raises: OSError."""
 
 
 @dataclass(slots=True)
@@ -72,7 +72,7 @@ class _Entry:
     inode: int = 0
     """Identifies the namespace; 0 until it exists."""
     opened: tuple[object, ...] = ()
-    """The namespace, address and servers of the sockets that the current DNS server has."""
+    """The namespace, address, servers and confinement of the sockets that the current DNS server has."""
     problem: str = ""
     text: str = ""
     """`relay` as it was last saved; empty after a change. Each start of a container saves the relays of all."""
@@ -92,6 +92,7 @@ class Relays(AgentPart):
         self._entries = _load(self._file)
         self._send: Send | None = None
         self._own_addresses: Callable[[], Collection[str]] = tuple
+        self._confined: frozenset[str] = frozenset()
         self._turns = KeyedLocks()
         self._threads = ThreadPoolExecutor(THREADS_MAX, "dns-relay")
         self._waits: OrderedSet[asyncio.Task[None]] = OrderedSet()
@@ -137,8 +138,14 @@ class Relays(AgentPart):
             entry.abort_wait.set()
             self._has_changed.set()
             if self._send is not None:
-                self._send(packed(["relay", key, 0, ()]))
+                self._send(packed(["relay", key, 0, (), False]))
                 self._send(packed(["client", key, None]))
+
+    def confine(self, keys: Iterable[str]) -> None:
+        """Set the relays, present or future, whose containers must resolve no external names."""
+        before, self._confined = self._confined, frozenset(keys)
+        for key in (before ^ self._confined) & self._entries.keys():
+            self._update_later(key)
 
     async def connect(self, send: Send, own_addresses: Callable[[], Collection[str]]) -> None:
         """Pass all relays to a DNS server that has begun to serve. `own_addresses` returns where it listens."""
@@ -220,9 +227,12 @@ class Relays(AgentPart):
             entry, send = self._entries.get(key), self._send
             if entry is None or send is None:
                 return
-            relay, abort = entry.relay, entry.abort_wait
+            relay, abort, is_confined = entry.relay, entry.abort_wait, self._is_confined(key, entry.relay)
+            if is_confined and key.startswith(ENDPOINT):
+                # The names on its local networks are known, so it needs nothing from Docker.
+                relay = replace(relay, servers=())
             address = "" if any(server in self._own_addresses() for server in relay.unless_ours) else relay.address
-            if entry.opened != (_inode(relay.netns), address, relay.servers):
+            if entry.opened != (_inode(relay.netns), address, relay.servers, is_confined):
                 try:
                     work = partial(self._wait_and_open, relay, address, abort)
                     entry.inode, sockets = await asyncio.get_running_loop().run_in_executor(self._threads, work)
@@ -232,13 +242,17 @@ class Relays(AgentPart):
                 if self._entries.get(key) is not entry or self._send is not send:
                     await asyncio.to_thread(WithSockets(b"", sockets).close)
                     return
-                entry.opened, entry.problem = (entry.inode, address, relay.servers), ""
+                entry.opened, entry.problem = (entry.inode, address, relay.servers, is_confined), ""
                 self._has_changed.set()
-                message = packed(["relay", key, len(sockets), relay.servers])
+                message = packed(["relay", key, len(sockets), relay.servers, is_confined])
                 send(WithSockets(message, sockets) if sockets else message)
             send(packed(["client", key, entry.relay.client and asdict(entry.relay.client)]))
             if entry.relay.client is None:
                 asyncio.get_running_loop().call_later(IDENTIFY_S, self._stop_holding, key)
+
+    def _is_confined(self, key: str, relay: Relay) -> bool:
+        """Queries for a container's own DNS servers leave by its interfaces, where its policies decide."""
+        return key in self._confined and DOCKER_DNS_SERVER in relay.servers and not relay.unless_ours
 
     def _on_failure(self, key: str, entry: _Entry, error: Exception, *, is_obsolete: bool) -> None:
         if is_obsolete:
@@ -275,7 +289,7 @@ class Relays(AgentPart):
                     sockets[-1].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
                 elif DOCKER_DNS_SERVER in servers:
                     sockets[-1].bind((DNS_RELAY_SOURCE, 0))
-            owner = self._kernel.divert(address, udp.getsockname()[1], tcp.getsockname()[1])
+            owner = self._kernel.divert(address, udp.getsockname()[1], tcp.getsockname()[1], is_sealed=not servers)
             on_error.pop_all()
         return [owner, *sockets]
 

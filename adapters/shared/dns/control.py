@@ -7,7 +7,8 @@ The agent sends these types of message:
     names               The records of one or more DNS names.
     begin, end          Enclose the `names` messages of a full sync. The new table takes effect at `end`.
     partial, complete   Enclose a period in which the records of other hosts may still be missing.
-    relay               The key, sockets and servers of a relay (`relay.py`); without sockets it is removed.
+    confined            The addresses of the clients whose queries are never forwarded.
+    relay               The key, sockets, servers and confinement of a relay (`relay.py`). No sockets remove it.
     client              The key and the container of a relay.
     relays              The keys of all relays, after the agent has sent them again, and the allocation range.
 

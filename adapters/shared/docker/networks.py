@@ -36,6 +36,8 @@ class Network(NamedTuple):
     is_named: bool = False
     """It spans hosts by its name."""
     is_bridge: bool = False
+    is_known: bool = True
+    """Otherwise only its name is, as while Docker's API is down."""
 
 
 class Join(NamedTuple):
@@ -52,12 +54,16 @@ class Join(NamedTuple):
     container: str = ""
     """The container's ID; empty while it is not identified."""
     is_named: bool = False
+    is_internal: bool = False
+    """Also true if the plugin does not know."""
 
     @property
     def network(self) -> Network:
         """The network, as far as the plugin knows it."""
         name = self.network_name or self.network_id
-        return Network(name, is_ours=True, wants_relay=self.wants_relay, is_named=self.is_named)
+        return Network(
+            name, is_ours=True, is_internal=self.is_internal, wants_relay=self.wants_relay, is_named=self.is_named
+        )
 
 
 def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:

@@ -12,7 +12,7 @@ places:
     published ports, exports and imports                  `HostPorts`
     the address from which a host forwards a client       `core.services.return_paths.masqueraded_as`
     the policies at one interface                         `InterfaceChecks`
-    the addresses and ports that represent all others     `core.policy.samples`
+    the addresses and ports that represent all others     `core.policy.samples`, `core.policy.outside`
     the connections that a project needs                  `core.views.why.dependencies`
 
 If a verdict comes to depend on a further property of a container, add it to `core.views.policy_report.groups`.
@@ -46,6 +46,7 @@ from core.policy.samples import port_ranges, rules_for
 from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
 from core.views.containers import host_states, routed_states
 from core.views.paths.host_ports import HostIndex, HostPorts
+from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer, known_containers
 from core.views.paths.obstacles import Obstacle, Path, first_obstacle
 from core.views.paths.policy_checks import PolicyChecks
@@ -130,6 +131,10 @@ class Paths:
     def policy_outcome(self, path: Path, port: Port) -> Outcome:
         """Return the outcome on a path once both of its ends are running. Raises: AmbiguousTarget."""
         return self._follow(path, port).outcome
+
+    def external_names(self, container: KnownContainer) -> Outcome:
+        """Return whether a container may resolve external names."""
+        return InterfaceChecks(self.snapshot).external_names(container.network_owner).outcome
 
     def gateways(self, path: Path, port: Port) -> list[PeerName] | None:
         """Return the hosts that can route an external client to a container; None if the path needs no such host."""

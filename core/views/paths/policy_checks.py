@@ -72,7 +72,7 @@ class PolicyChecks:
         if network := self._docker_network():
             return self._through_bridge(network, destination, resolvers)
         if destination in map(address_of, self._context.config.dns_server_addresses):
-            return note("DNS queries are exempt from policies")
+            return note("DNS queries are exempt from policies", *self._interfaces.external_names(self._source).lines)
         egress = partial(self._interfaces.egress, self._source, destination, self._port)
         if self._hosts.host_with(destination) == self._source.peer:
             verdict = self._hosts.arrive_from_own_container(client, destination)
@@ -152,6 +152,8 @@ class PolicyChecks:
         is_dns = self._port.number == DNS_PORT and not self._port.text.endswith("sctp")
         if not (verdict.is_denied and is_dns):
             return verdict
+        if (names := self._interfaces.external_names(self._source)).is_denied:
+            return verdict + names
         if destination in resolvers:
             return note(route_text(self._source, network), "queries to the host's DNS servers are exempt from policies")
         if self._source.peer == self._context.me:

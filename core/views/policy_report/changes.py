@@ -31,6 +31,7 @@ class Kind(Enum):
     UNEXPOSED = auto()
     """Ports that the targets do not expose, for any of their neighbours."""
     OUTSIDE = auto()
+    EXTERNAL_NAMES = auto()
     IMPORT = auto()
     PUBLISHED = auto()
     HOST = auto()

@@ -21,6 +21,7 @@ TEMPLATES = {
     Kind.PAIR: "{sources} to {targets}",
     Kind.UNEXPOSED: "unexposed ports of {targets}",
     Kind.OUTSIDE: "{sources} to the outside",
+    Kind.EXTERNAL_NAMES: "DNS lookups of external names by {sources}",
     Kind.IMPORT: "{sources} to the import {subject}",
     Kind.PUBLISHED: "the published port {subject} of {targets}",
     Kind.HOST: "the host's own programs to {targets}",

@@ -12,6 +12,7 @@ import pytest
 
 from core.kernel.objects import ContainerVeth, Done, Op, Verb
 from core.kernel.policy_objects import (
+    HOST_RESOLVERS,
     NO_SET,
     PUBLISHED_PORTS,
     UNCOVERED,
@@ -51,12 +52,14 @@ from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 RESOLVER, OTHER_SERVER = "192.0.2.53", "192.0.2.54"
+WITH_RESOLVERS = SetId(9)
 
 
 @pytest.fixture(scope="module")
 def host() -> Iterator[BridgedHost]:
     created = BridgedHost()
     created.run(lambda: created.driver._programs).secondaries._resolvers = lambda: (RESOLVER,)
+    created.create(PolicyChange((PolicyRule(WITH_RESOLVERS, HOST_RESOLVERS, 0, 0, 0, is_allowed=True),), ()))
     yield created
     created.remove()
 
@@ -121,11 +124,13 @@ def test_client_with_an_address_of_the_overlay_is_dropped_but_its_replies_are_no
         assert receives(own, is_expected=True)
 
 
-def test_only_dns_queries_to_the_hosts_servers_are_exempt(host: BridgedHost) -> None:
+def test_only_dns_queries_to_the_hosts_servers_are_exempt_if_the_set_says_so(host: BridgedHost) -> None:
     container = host.container()
     ip(host, f"addr add {RESOLVER} dev lo", f"addr add {OTHER_SERVER} dev lo")
     ip(container, f"route add default via {GATEWAY}")
     container.enforce(DENY_ALL, DENY_ALL)
+    assert_sends(container, host, RESOLVER, port=53, arrives=False)
+    container.enforce(DENY_ALL, WITH_RESOLVERS)
     assert_sends(container, host, RESOLVER, port=53, arrives=True)
     assert_sends(container, host, RESOLVER, port=54, arrives=False)
     assert_sends(container, host, OTHER_SERVER, port=53, arrives=False)
@@ -288,7 +293,7 @@ def test_container_keeps_the_dns_servers_of_its_start(host: BridgedHost, monkeyp
     container, secondaries = host.container(), host.driver._programs.secondaries
     for servers in ((GATEWAY,), ()):
         monkeypatch.setattr(secondaries, "_resolvers", lambda servers=servers: servers)
-        container.enforce(DENY_ALL, DENY_ALL)
+        container.enforce(DENY_ALL, WITH_RESOLVERS)
         assert_sends(container, host, GATEWAY, port=53, arrives=True)
 
 

@@ -80,7 +80,7 @@ def _open_relay(server: Server, addresses: Sequence[str]) -> None:
     owner, udp, *tcp = (socket.socket(type=kind | socket.SOCK_NONBLOCK) for kind in kinds)
     enlarge_buffers(udp)
     sockets = (owner, *open_sockets((RELAY, 53)), udp, *tcp)
-    WithSockets(packed(["relay", "app", len(sockets), addresses]), sockets).send(server.control)
+    WithSockets(packed(["relay", "app", len(sockets), addresses, False]), sockets).send(server.control)
     server.control.sendall(packed(["client", "app", asdict(RelayClient())]))
 
 

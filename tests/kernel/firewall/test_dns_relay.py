@@ -30,9 +30,11 @@ def test_queries_reach_the_newest_open_relay(user_namespace: tuple[str, ...], ow
 
 
 class Relay:
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, *, is_sealed: bool = False) -> None:
         self.udp, self.tcp = udp_socket((DOCKER_DNS_SERVER, 0)), socket.create_server((DOCKER_DNS_SERVER, 0))
-        self.owner = dns_relay.divert(address, self.udp.getsockname()[1], self.tcp.getsockname()[1])
+        self.owner = dns_relay.divert(
+            address, self.udp.getsockname()[1], self.tcp.getsockname()[1], is_sealed=is_sealed
+        )
 
     def die(self, client: socket.socket) -> None:
         """Close the sockets as the kernel does for a killed process. Without an owner, one query is lost."""
@@ -84,6 +86,17 @@ def scenario(address: str) -> None:
     last = Relay(address)
     exchange(client(), last.udp)
     assert subprocess.check_output(("nft", "list", "tables"), text=True).count(dns_relay.PREFIX) == 1
+    if address == DOCKER_DNS_SERVER:
+        sealed = [Relay(address, is_sealed=True) for _ in range(2)]
+        exchange(client(), sealed[-1].udp)
+        with socket.create_connection((address, DNS_PORT), TIMEOUT_S):
+            sealed[-1].tcp.accept()[0].close()
+        dockers_port = udp_socket((DOCKER_DNS_SERVER, 0)).getsockname()
+        for source, target in ((DNS_RELAY_SOURCE, (address, DNS_PORT)), ("127.0.0.1", dockers_port)):
+            with pytest.raises(PermissionError):
+                udp_socket((source, 0)).sendto(b"query", target)
+        with socket.create_server((DOCKER_DNS_SERVER, 0)) as server, pytest.raises(TimeoutError):
+            socket.create_connection(server.getsockname(), 0.2)
 
 
 if __name__ == "__main__":

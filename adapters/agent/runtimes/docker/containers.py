@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from aiohttp import web
 
@@ -121,10 +122,9 @@ class DockerContainers(AgentPart):
     async def _join(self, request: web.Request) -> web.Response:
         """Respond once the container has its names and policies, as far as it is identified, and its DNS relay."""
         form = await read_form(request)
-        fields = {name: form.value(name) for name in Join._fields if name not in ("wants_relay", "is_named")}
-        join = Join(
-            **fields, wants_relay=form.value("wants_relay") == "True", is_named=form.value("is_named") == "True"
-        )
+        flags = {name: form.value(name) == "True" for name in ("wants_relay", "is_named", "is_internal")}
+        fields: dict[str, Any] = {name: flags.get(name, form.value(name)) for name in Join._fields}  # texts and flags
+        join = Join(**fields)
         if not all(map(DOCKER_ID.fullmatch, (join.endpoint, join.container or join.endpoint))):
             return web.Response(status=400, text="the ID of the container or endpoint is malformed\n")
         if self._watcher is not None:

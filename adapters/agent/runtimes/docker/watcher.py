@@ -227,4 +227,4 @@ def _ignored_address(container: DockerContainer, networks: Networks) -> Reported
 
 def _unknown(name: str) -> Network:
     """The plugin removes its default network when it stops, and stopped containers keep the name."""
-    return Network(name, is_ours=name == DOCKER_NETWORK)
+    return Network(name, is_ours=name == DOCKER_NETWORK, is_known=name in (DOCKER_NETWORK, *BUILTIN_NETWORKS))

@@ -39,6 +39,31 @@ def test_unknown_name_is_held_until_the_records_are_complete(poll: select.epoll)
     relays.close()
 
 
+@pytest.mark.parametrize(
+    ("servers", "name", "result"),
+    [
+        ((), "web", "10.32.0.1"),
+        ((), "cache", "172.19.0.3"),
+        ((), "unknown", "REFUSED"),
+        ((), "example.com", "REFUSED"),
+        (("127.0.0.11",), "example.com", "REFUSED"),
+        (("127.0.0.11",), "unknown", None),
+    ],
+)
+def test_confined_relay_answers_for_local_networks_and_forwards_no_external_name(
+    poll: select.epoll, servers: tuple[str, ...], name: str, result: str | None
+) -> None:
+    relays, forwarded = Relays(poll, Clock()), []
+    resolver = Resolver(table_with_web(), Upstream(poll, 1_000, Clock()), HeldQueries(Clock()), relays)
+    relays.open("a", [socket.socket(type=socket.SOCK_DGRAM) for _ in range(4)], servers, is_confined=True)
+    relays.describe("a", RelayClient(("10.32.0.9/12",), "app", private_names={"cache": ("172.19.0.3",)}))
+    relay = next(iter(relays.by_descriptor.values()))
+    relay.upstream.forward = lambda query, *_: forwarded.append(query)
+    reply = resolver.answer_or_relay(relay, question(name), FakeClient())
+    assert (reply and result_of(reply), len(forwarded)) == (result, result is None)
+    relays.close()
+
+
 def test_dependency_that_no_project_provides_prefers_the_local_container_of_that_name() -> None:
     table, local = table_with_web(), LocalContainers()
     remote = Member(packed_address("10.32.0.3"), 1, 1, True, False, "", "")

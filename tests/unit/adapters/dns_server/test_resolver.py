@@ -60,3 +60,12 @@ def test_container_named_like_a_domain_hides_only_its_addresses(resolver: Resolv
     resolver.table.set(name, [(name, packed_address("10.32.0.2"), 1, 0)], (), ())
     query = bytes(DNSRecord.question("example.com", kind).pack())
     assert result_of(resolver.answer_or_refuse(query, FakeClient())) == result
+
+
+def test_confined_address_is_refused_only_external_names(resolver: Resolver) -> None:
+    confined, neighbour = FakeClient(), FakeClient()
+    confined.address, neighbour.address = "10.32.0.7", "10.32.0.8"
+    resolver.confined = frozenset((packed_address(confined.address),))
+    asked = ((confined, "web"), (confined, "example.com"), (neighbour, "example.com"))
+    results = [result_of(resolver.answer_or_forward(question(name), client)) for client, name in asked]
+    assert results == ["10.32.0.1", "REFUSED", "SERVFAIL"]

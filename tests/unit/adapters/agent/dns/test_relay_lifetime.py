@@ -29,7 +29,7 @@ class Loopback:
     def run_in_container(self, _netns: str, action: Callable[[], object]) -> object:
         return action()
 
-    def divert(self, _address: str, _udp_port: int, _tcp_port: int) -> socket.socket:
+    def divert(self, _address: str, _udp_port: int, _tcp_port: int, *, is_sealed: bool) -> socket.socket:
         return socket.socket()
 
 

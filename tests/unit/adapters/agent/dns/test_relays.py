@@ -17,6 +17,7 @@ from adapters.agent.dns.relays import FILE, Relays
 from adapters.shared.dns.control import unpacker
 from adapters.shared.dns.relay import Relay
 from core.containers.description import RelaySettings
+from core.defaults import ENDPOINT
 from core.dns.queriers import RelayClient
 from core.effects import SetRelay
 from tests.support.problems import problem_text
@@ -59,7 +60,7 @@ def test_next_agent_passes_the_saved_relays_to_its_dns_server(tmp_path: Path) ->
         messages = await connected(second)
         assert list(messages) == [
             ["relays", ["web"], ["10.32.0.0/12"]],
-            ["relay", "web", 0, ["192.0.2.53"]],
+            ["relay", "web", 0, ["192.0.2.53"], False],
             [
                 "client",
                 "web",
@@ -74,7 +75,7 @@ def test_next_agent_passes_the_saved_relays_to_its_dns_server(tmp_path: Path) ->
             ],
         ]
         second.remove("web")
-        assert list(messages) == [["relay", "web", 0, []], ["client", "web", None]]
+        assert list(messages) == [["relay", "web", 0, [], False], ["client", "web", None]]
         await second.close()
         assert not (tmp_path / FILE).exists()
 
@@ -99,6 +100,33 @@ def test_relay_that_cannot_be_installed_raises_an_alarm_until_it_is_not_needed(t
         assert problem_text(part).startswith("1 container(s) on Docker networks cannot resolve")
         assert await part.set("web", replace(relay, unless_ours=("172.17.0.1",))) == ""
         assert problem_text(part) == ""
+        await part.close()
+
+    run(test)
+
+
+@pytest.mark.parametrize(
+    ("key", "relay", "confined"),
+    [
+        ("ep-1", Relay(OWN_NETNS, "", ("127.0.0.11",)), [[], True]),
+        ("proxied", Relay(OWN_NETNS, "", ("127.0.0.11",)), [["127.0.0.11"], True]),
+        ("ep-1", Relay(OWN_NETNS, "", ("127.0.0.11",), unless_ours=("10.32.0.53",)), None),
+        ("proxied", DESCRIPTION, None),
+    ],
+    ids=["on a plugin network", "with Docker's names", "with --dns on a plugin network", "with --dns"],
+)
+def test_relay_that_forwards_to_docker_is_replaced_while_it_is_confined(
+    tmp_path: Path, key: str, relay: Relay, confined: list[object] | None
+) -> None:
+    async def test() -> None:
+        part, name = relays_in(tmp_path), key.replace("ep-", ENDPOINT)
+        messages = await connected(part)
+        for keys in ((), (name,), ()):
+            part.confine(keys)
+            await part.set(name, relay)
+        free = [list(relay.servers), False]
+        opened = [message[3:] for message in messages if message[0] == "relay"]
+        assert opened == ([free] if confined is None else [free, confined, free])
         await part.close()
 
     run(test)
