@@ -16,10 +16,13 @@ import json
 import re
 import socket
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from typing import Any, NamedTuple
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+from urllib.parse import urlencode
 
+from adapters.shared.egress_specs import has_egress, may_allow_outside
 from adapters.shared.link_addresses import public_peers
 from core.wording.password_steps import ENCRYPT_NETWORK
 
@@ -37,6 +40,8 @@ CONNECTED, NOT_CONNECTED = "connected", "not connected"
 """The states of the other members in `weave ls --json`."""
 NODE_OPTION = "--node"
 """A Kubernetes node accepts the other nodes at any address."""
+KUBERNETES = "kubernetes"
+"""The author of the policies that a cluster's nodes copy. Only kubectl changes them, and they carry no annotation."""
 SET_PASSWORD = (
     f"First, {ENCRYPT_NETWORK}. If systemd passes the settings, make the same changes in /etc/default/weave, each "
     "followed by 'weave upgrade --force'. Remove a peer that is gone with 'weave forget ADDRESS'."
@@ -46,8 +51,18 @@ KEEP_PASSWORD = (
     "--trusted-subnets' on both ends."
 )
 
-Get = Callable[[str], str]
-"""Returns the agent's response for a route."""
+WIDEN_POLICIES = (
+    "Add 'annotations: {weavenet/interfaces: all}' to the metadata of each, which has that effect already. Run 'weave "
+    "policy apply --dry-run FILE', add rules for what must stay open, and apply the file. 'weave policy ls --json' "
+    "prints the stored documents."
+)
+WIDEN_IN_KUBERNETES = "Add rules for what must stay open with kubectl, and then go ahead."
+
+
+class Get(Protocol):
+    """Returns the agent's response for a route. With a form, the request is a POST."""
+
+    def __call__(self, route: str, form: Sequence[tuple[str, str]] = ()) -> str: ...
 
 
 class Successor(NamedTuple):
@@ -67,6 +82,8 @@ class Cut(NamedTuple):
     """What to do before the upgrade; empty for a remark that refuses nothing."""
     bypass: str = "run 'weave stop' first, and 'weave launch --resume' afterwards"
     """How to accept the loss."""
+    details: tuple[str, ...] = ()
+    """Further lines, which follow the step."""
 
 
 class _NotFound(http.client.HTTPException):
@@ -79,7 +96,7 @@ def refusal(control: str, successor: Successor, remark: Callable[[str], object])
     `remark` gets what could not be examined.
     """
     try:
-        found = _cuts(lambda route: _get(control, route), successor)
+        found = _cuts(partial(_get, control), successor)
     except (FileNotFoundError, ConnectionRefusedError):
         return ""
     except (OSError, http.client.HTTPException, ValueError) as error:
@@ -93,7 +110,7 @@ def refusal(control: str, successor: Successor, remark: Callable[[str], object])
         return ""
     lines = [f"{successor.version} does not replace the running agent, and nothing has changed:"]
     for cut in cuts:
-        lines += (f"* {cut.what}", f"  {cut.step}")
+        lines += (f"* {cut.what}", f"  {cut.step}", *(f"  {line}" for line in cut.details))
     lines.append(f"To go ahead in spite of this, {cuts[0].bypass}.")
     return "\n".join(map(_printable, lines))
 
@@ -142,7 +159,7 @@ def _public_links(get: Get, successor: Successor) -> Iterator[Cut]:
     if public_peers(used):
         # Only now, because it takes seconds in a large network.
         report = json.loads(get("/report"))
-        if any(option.partition("=")[0] == NODE_OPTION for option in report["Configuration"]["Options"]):
+        if _is_node(report):
             # A node's targets are the other nodes.
             nodes = list(map(_numeric_host, peers["Router"]["Targets"]))
             used = {name: hosts for name, hosts in used.items() if hosts[0] not in nodes}
@@ -154,7 +171,53 @@ def _public_links(get: Get, successor: Successor) -> Iterator[Cut]:
         yield Cut(f"members that are not connected were not examined for public addresses: {names}", "")
 
 
-ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (_old_members, _public_links)
+def _narrow_policies(get: Get, _successor: Successor) -> Iterator[Cut]:
+    """Yield the policies that would begin to apply on Docker's bridges, and remarks on stricter egress."""
+    policies = json.loads(get("/policies?format=json"))
+    if not policies or _is_node(report := json.loads(get("/report"))):
+        return
+    narrow = [policy for policy in policies if not policy["AllInterfaces"]]
+    copies = [policy for policy in narrow if policy["Author"].partition(" ")[0] == KUBERNETES]
+    effect = "would also apply on Docker's bridges, to published ports and to traffic with the host and the outside"
+    if own := [policy for policy in narrow if policy not in copies]:
+        what = f"These policies {effect}: {_abridged([policy['Name'] for policy in own])}."
+        yield Cut(what, WIDEN_POLICIES, details=_preview(get, [policy["Document"] for policy in own]))
+    if names := _abridged([policy["Name"] for policy in copies if policy["Containers"]]):
+        yield Cut(
+            f"These policies of Kubernetes select containers of this host, and {effect}: {names}.", WIDEN_IN_KUBERNETES
+        )
+    egress = {
+        policy["Name"]: policy["Document"]["spec"] for policy in policies if has_egress(policy["Document"]["spec"])
+    }
+    if names := _abridged(list(egress)):
+        yield Cut(
+            f"under these egress policies, containers will need a rule for their host's overlay address: {names}", ""
+        )
+    overlay = (report.get("IPAM") or {}).get("Range", "").split(",")
+    if names := _abridged([name for name, spec in egress.items() if not may_allow_outside(spec, overlay)]):
+        yield Cut(
+            f"these policies allow no external address, so their containers may lose external DNS names: {names}", ""
+        )
+
+
+ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (_old_members, _public_links, _narrow_policies)
+
+
+def _is_node(report: dict[str, Any]) -> bool:  # JSON of `/report`
+    return any(option.partition("=")[0] == NODE_OPTION for option in report["Configuration"]["Options"])
+
+
+def _preview(get: Get, documents: list[dict[str, Any]]) -> tuple[str, ...]:  # JSON of policies
+    """Return the running agent's report on these policies with the annotation. It is only advice."""
+    annotated = (
+        {**it, "metadata": {**it["metadata"], "annotations": {"weavenet/interfaces": "all"}}} for it in documents
+    )
+    try:
+        changes = json.loads(get("/policies/preview", [("document", json.dumps(it)) for it in annotated]))["Changes"]
+    except (OSError, http.client.HTTPException, ValueError) as error:
+        return (f"The running agent gives no preview: {error}.",)
+    scope = "Its preview omits stopped containers and DNS"
+    return (f"{scope}:", *(f"  {line}" for line in changes)) if changes else (f"{scope}, and finds no other change.",)
 
 
 def _addresses_in_use(router: dict[str, Any], *, with_targets: bool) -> dict[str, list[str]]:  # JSON of `/peers`
@@ -195,13 +258,16 @@ def _is_too_old(version: str) -> bool:
     return theirs < oldest
 
 
-def _get(control: str, route: str) -> str:
+def _get(control: str, route: str, form: Sequence[tuple[str, str]] = ()) -> str:
     """Raises: OSError, HTTPException, ValueError."""
     with closing(http.client.HTTPConnection("weave")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(TIMEOUT_S)
         connection.sock.connect(control)
-        connection.request("GET", route)
+        if form:
+            connection.request("POST", route, urlencode(form), {"Content-Type": "application/x-www-form-urlencoded"})
+        else:
+            connection.request("GET", route)
         response = connection.getresponse()
         if response.status != http.client.OK:
             error = _NotFound if response.status == http.client.NOT_FOUND else http.client.HTTPException

@@ -43,7 +43,7 @@ PROJECT = {
 POLICY = """\
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: not-guest, namespace: shop}
+metadata: {name: not-guest, namespace: shop, annotations: {weavenet/interfaces: all}}
 spec:
   podSelector: {matchLabels: {com.docker.compose.service: db}}
   ingress:

@@ -39,6 +39,7 @@ def agent(control: Path) -> Iterator[FakeServer]:
     with listening(control) as server:
         server.responses["GET /version"] = "0.17.0"
         server.responses["GET /peers"] = {"Router": {"Encryption": True}}
+        server.responses["GET /policies"] = []
         yield server
 
 
@@ -100,6 +101,65 @@ def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeSe
     assert "before 0.17.0: off (0.9.0)." in text
     assert "'weave rmpeer NAME'" in text
     assert "'weave forget' has separated them" in text
+
+
+def store_policy(agent: FakeServer, spec: dict[str, object], *, option: str = "", **entry: object) -> None:
+    document = {"kind": "NetworkPolicy", "metadata": {"name": "db"}, "spec": spec}
+    defaults = {"Name": "shop/db", "AllInterfaces": False, "Author": "anna", "Containers": 0, "Document": document}
+    agent.responses["GET /policies"] = [defaults | entry]
+    agent.responses["GET /report"] = {"Configuration": {"Options": [option]}, "IPAM": {"Range": "10.32.0.0/12"}}
+    agent.responses["POST /policies/preview"] = {"Changes": ["The file cuts:", "  the published port 80/tcp of db"]}
+    members(agent)
+
+
+def test_policy_without_the_annotation_is_refused_with_its_preview(agent: FakeServer, control: Path) -> None:
+    store_policy(agent, {})
+    text = check(control)
+    assert "with the host and the outside: shop/db.\n  Add 'annotations: {weavenet/interfaces: all}'" in text
+    assert "\n      the published port 80/tcp of db\n" in text
+    assert '"annotations": {"weavenet/interfaces": "all"}' in agent.changes[0]
+    agent.responses["POST /policies/preview"] = Refusal(500, "")
+    assert "gives no preview" in check(control)
+    assert ACCEPT in check(control)
+
+
+@pytest.mark.parametrize(
+    ("settings", "step"),
+    [
+        ({"AllInterfaces": True}, ""),
+        ({"option": "--node=a"}, ""),
+        ({"Author": "kubernetes"}, ""),
+        ({"Author": "kubernetes 0123abcd", "Containers": 1}, "with kubectl"),
+        ({"Author": "user kubernetes"}, "annotations"),
+    ],
+)
+def test_policy_blocks_only_where_it_would_apply_to_more(
+    agent: FakeServer, control: Path, settings: dict[str, object], step: str
+) -> None:
+    store_policy(agent, {}, **settings)
+    assert step in check(control) if step else check(control) == ""
+
+
+@pytest.mark.parametrize(
+    ("spec", "loses_names"),
+    [
+        ({"policyTypes": ["Egress"]}, True),
+        ({"egress": [{"to": [{"podSelector": {}}, {"ipBlock": {"cidr": "10.40.0.0/16"}}]}]}, True),
+        ({"egress": [{"to": [{"ipBlock": {"cidr": "224.0.0.0/4"}}]}]}, True),
+        ({"egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8"}}]}]}, False),
+        ({"egress": [{"to": [{"ipBlock": {"cidr": "2001:db8::/64"}}]}]}, False),
+        ({"egress": [{"ports": [{"port": 443}]}]}, False),
+        ({"tier": "Admin", "egress": [{"action": "Deny", "to": [{"networks": ["0.0.0.0/0"]}]}]}, True),
+        ({"tier": "Admin", "egress": [{"action": "Deny", "to": [{"networks": ["192.0.2.0/24"]}]}]}, False),
+    ],
+)
+def test_stricter_egress_is_a_remark(
+    agent: FakeServer, control: Path, spec: dict[str, object], loses_names: bool
+) -> None:
+    store_policy(agent, spec, AllInterfaces=True)
+    text = check(control)
+    assert ("external DNS names: shop/db" in text, ACCEPT in text) == (loses_names, False)
+    assert "their host's overlay address: shop/db" in text
 
 
 def test_hosts_that_are_no_members_do_not_block(agent: FakeServer, control: Path) -> None:
