@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import json
+import select
 import socket
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
+from dnslib import DNSRecord
 
+from tests.chaos.probes import DENIED_TIMEOUT_S
 from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
-from tests.docker.versions.docker_pair import EXTERNAL, PRIVATE, address_of, remove_containers
+from tests.docker.versions.docker_pair import DNS_SERVER, EXTERNAL, PRIVATE, address_of, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.policy_lab import (
     API,
@@ -27,6 +31,7 @@ from tests.docker.versions.policy_lab import (
 )
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
+from tests.support.waiting import eventually_equal
 
 ONLY_API = network_policy(
     "only-api", {"app": "x"}, egress=[{"to": [{"ipBlock": {"cidr": f"{API}/32"}}], "ports": [{"port": PORT}]}]
@@ -147,6 +152,83 @@ def test_neighbour_on_the_bridge_cannot_pose_as_an_allowed_container(lab: Policy
         plain, (address_of(host, "db", "bridge"), PORT), socket.SOCK_DGRAM, is_expected=False, source=app
     )
     assert "with a source address of the overlay" in host("weave", "policy", "drops")
+
+
+def test_selector_admits_a_proxy_on_a_local_bridge_but_not_the_next_holder_of_its_address(lab: PolicyLab) -> None:
+    host = lab.hosts[0]
+    host("docker", "network", "create", "--subnet=172.30.0.0/24", "proxy")
+    clients = {name: lab.run(host, name, "--net=proxy", f"-lapp={name}") for name in ("site", "proxy", "other")}
+    for name in clients:
+        host("docker", "network", "connect", "weave", name)
+    site, proxy = (address_of(host, name, "proxy") for name in ("site", "proxy"))
+    by_label = {"podSelector": {"matchLabels": {"app": "proxy"}}}
+    report = lab.enforce(network_policy("site", {"app": "site"}, ingress=[{"from": [by_label]}]))
+    assert "the host's own programs to site; to admit them" in report
+    eventually(lambda: lab.reaches(clients["proxy"], site))
+    assert lab.is_denied(clients["other"], site)
+    verdicts = [host("weave", "why", name, f"{site}:{PORT}").partition(":")[0] for name in ("proxy", "other")]
+    assert verdicts == ["allowed", "denied"]
+
+    signal_agent(host, "STOP")
+    try:
+        host("nsenter", f"--net=/proc/{clients['proxy'].process.name}/ns/net", "ip", "addr", "flush", "to", proxy)
+        heir = lab.run(host, "heir", "--net=proxy")
+        host("nsenter", f"--net=/proc/{heir.process.name}/ns/net", "ip", "addr", "add", proxy, "dev", "eth0")
+        assert lab.is_denied(heir, site, source=proxy)
+    finally:
+        signal_agent(host, "CONT")
+
+
+def test_ban_ends_a_running_flow_at_a_published_udp_port(lab: PolicyLab) -> None:
+    def admit(address: str) -> None:
+        lab.enforce(
+            network_policy("game", {"app": "game"}, ingress=[{"from": [{"ipBlock": {"cidr": f"{address}/32"}}]}])
+        )
+
+    game = lab.run(lab.hosts[0], "game", "--net=weave", "-lapp=game", "-p7001:7001/udp")
+    admit(API)
+    with game.open_socket(socket.SOCK_DGRAM) as server, lab.outside.open_socket(socket.SOCK_DGRAM) as player:
+        server.bind(("", 7001))
+        player.bind((API, 0))
+        player.sendto(b"join", (HOSTS[0], 7001))
+        client = server.recvfrom(10)[1]
+        admit(ELSEWHERE)
+        server.sendto(b"state", client)
+        player.sendto(b"move", (HOSTS[0], 7001))
+        assert not select.select([server], [], [], DENIED_TIMEOUT_S)[0]
+
+
+@pytest.mark.parametrize("resolver", [EXTERNAL, "127.0.0.2"], ids=["on the LAN", "on loopback"])
+def test_external_names_resolve_only_while_some_external_address_is_allowed(lab: PolicyLab, resolver: str) -> None:
+    def resolves(source: str, server: str) -> bool:
+        with container.open_socket(socket.SOCK_DGRAM) as sock, suppress(PermissionError):
+            sock.bind((source, 0))
+            sock.sendto(DNSRecord.question("outside.example").pack(), (server, 53))
+            return bool(select.select([sock], [], [], 2)[0] and DNSRecord.parse(sock.recv(512)).rr)
+        return False
+
+    host = lab.hosts[0]
+    if resolver != EXTERNAL:
+        host.spawn("python3", "-c", DNS_SERVER, resolver, log=host._directory / "dns.log")
+    host("docker", "network", "create", "local")
+    host("sh", "-ec", f"echo nameserver {resolver} >/run/resolv.conf")
+    try:
+        container = lab.run(host, "app", "--net=weave", "-lapp=x")
+    finally:
+        host("sh", "-ec", f"echo nameserver {EXTERNAL} >/run/resolv.conf")
+    lab.run(lab.hosts[1], "far", "--net=weave")
+    lab.run(host, "near", "--net=local")
+    host("docker", "network", "connect", "local", "app")
+    ways = (("", "127.0.0.11"), ("127.0.0.12", "127.0.0.11"), ("", "169.254.53.53"), ("", EXTERNAL))
+
+    lab.enforce(network_policy("closed", {"app": "x"}, egress=[]))
+    eventually_equal(lambda: container.resolve("far"), [address_of(lab.hosts[1], "far")])
+    eventually_equal(lambda: container.resolve("near"), [address_of(host, "near", "local")])
+    assert [way for way in ways if resolves(*way)] == []
+    assert "resolves no external names" in host("weave", "why", "app", f"{EXTERNAL}:53/udp")
+
+    lab.enforce(ONLY_API)
+    eventually(lambda: all(resolves(*way) for way in ways[:3]))
 
 
 def test_interface_that_is_no_veth_pair_is_reported(lab: PolicyLab) -> None:

@@ -52,6 +52,23 @@ def test_container_is_reported_before_join_returns() -> None:
     run(test)
 
 
+@pytest.mark.parametrize(
+    ("saved", "is_internal"), [([], True), ([{"Id": "n1", "Internal": True}], True), ([{"Id": "n1"}], False)]
+)
+def test_without_the_api_a_network_is_internal_unless_it_was_saved_otherwise(
+    tmp_path: Path, saved: list[Any], is_internal: bool
+) -> None:
+    async def test() -> None:
+        Networks(tmp_path / "networks", print).set_descriptions(saved)
+        host = Host()
+        await Joins(host, host, Networks(tmp_path / "networks", print), print, is_api_up=lambda: False).join(
+            "n1", "e1", ""
+        )
+        assert host.reported.get_nowait().is_internal == is_internal
+
+    run(test)
+
+
 @pytest.mark.parametrize("details", [None, {}, {"Containers": None}, "hangs", "down"])
 def test_without_the_api_the_container_is_found_by_its_process(details: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:

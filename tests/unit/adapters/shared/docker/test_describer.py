@@ -115,6 +115,23 @@ def test_joining_container_has_its_aliases_and_labels_but_no_address_of_its_last
     assert (description.namespace, description.policy_labels) == ("default", ("app=web",))
 
 
+@pytest.mark.parametrize(
+    ("other", "joins_internal", "is_internal"),
+    [
+        (Network("back", is_internal=True), True, True),
+        (Network("back", is_known=False), True, True),
+        (Network("back"), True, False),
+        (Network("back", is_internal=True), False, False),
+    ],
+)
+def test_joining_container_is_internal_unless_a_network_is_known_to_have_a_way_out(
+    other: Network, joins_internal: bool, is_internal: bool
+) -> None:
+    stored = container({"Running": False}, {"NetworkSettings": {"Networks": {"back": BRIDGE}}})
+    join = JOIN._replace(is_internal=joins_internal)
+    assert DESCRIBER.describe_joining(stored, {"back": other}, join).is_internal == is_internal
+
+
 def test_files_do_not_say_whether_a_container_runs() -> None:
     description = DESCRIBER.describe_stored(container(more={"NetworkSettings": {"Networks": {"weave": OURS}}}), WEAVE)
     assert (description.state, [item.holder for item in description.endpoints]) == ("", [""])
