@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import product
 
 import pytest
+from dnslib import DNSRecord
 
 from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
@@ -103,6 +105,7 @@ class Rounds:
         host, file = self.lab.hosts[0], "\n---\n".join(map(json.dumps, policies))
         dry_run = host.try_run("weave", "policy", "apply", "--dry-run", "-", data=file.encode())
         assert dry_run.returncode == 0, dry_run.stderr
+        resolving = self._resolving()
         warnings = self.lab.enforce(*policies)
         answers = {connection: connection.why(host) for connection in self.arrivals}
         expected = {connection: not answer.startswith(claims.CLOSED) for connection, answer in answers.items()}
@@ -114,9 +117,20 @@ class Rounds:
             *claims.wrong_verdicts(answers, self.arrivals, file),
             *claims.wrong_dependencies(host("weave", "why", PROJECT), self.arrivals, file),
             *claims.wrong_changes(dry_run.stdout, before, self.arrivals),
+            *claims.wrong_lookups(dry_run.stdout, resolving, self._resolving()),
         ]
         assert not wrong, "\n".join((*wrong, file, dry_run.stdout))
         return dry_run.stdout, warnings
+
+    def _resolving(self) -> dict[str, bool]:
+        """Return whether each attached container resolves an external name."""
+        clients = {connection.client for connection in self.arrivals if connection.kind == "multicast"}
+        results = {}
+        for client in clients:
+            with client.namespace.open_socket(socket.SOCK_DGRAM) as sock:
+                sock.sendto(DNSRecord.question("outside.example").pack(), ("169.254.53.53", 53))
+                results[client.name] = bool(DNSRecord.parse(sock.recv(512)).rr)
+        return results
 
 
 def test_without_policies_why_knows_what_docker_connects(lab: PolicyLab, without_policies: claims.Arrivals) -> None:
