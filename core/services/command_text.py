@@ -42,6 +42,7 @@ def _definition(record: ServiceRecord | ServiceStatus, hosts: Iterable[str]) -> 
         words += ("--check", record.check)
     if record.network:
         words += ("--network", record.network)
-    if record.keeps_client_address:
-        words.append("--keep-client-address")
+    if record.kind == EXPORT:
+        # Without an option, the result would depend on the definition that the command replaces.
+        words.append("--keep-client-address" if record.keeps_client_address else "--masquerade")
     return shlex.join(words)

@@ -33,9 +33,9 @@ class MissingReturnPaths:
     def _reason(self, peer: PeerName, endpoint: EndpointRecord, host: PeerName) -> str:
         cidr = Cidr(Address(endpoint.address), endpoint.prefix)
         if not is_v4(cidr.address):
-            return "--keep-client-address supports only IPv4"
+            return "only IPv4 has return paths; for IPv6 clients, export it again with --masquerade"
         if not endpoint.attachment:
-            return "it is an import or a host, not a container; export it without --keep-client-address"
+            return "it is an import or a host, not a container; export it again with --masquerade"
         if not gateway_of(self._context.facts, host, cidr):
             return f"{self._labels.of(host)} has no address in {cidr.subnet}"
         if peer == self._context.me:

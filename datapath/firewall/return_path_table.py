@@ -25,7 +25,7 @@ REFUSALS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOENT)
 """The errors with which a kernel forbids a rule, or reports that it lacks a feature."""
 UDP_IS_FORBIDDEN = (
     "UDP needs a rule that rewrites packets, which the kernel forbids in a user namespace, as with userns-remap; run "
-    "the container with --userns=host, or export the port without --keep-client-address"
+    "the container with --userns=host, or export the port again with --masquerade"
 )
 
 

@@ -155,7 +155,7 @@ def _arguments(step: type) -> Iterator[str]:
             yield name
         elif is_required:
             yield f"{name}: {_type_name(hint)}"
-        elif type(default) is hint:
+        elif type(default) is hint or isinstance(default, bool):
             yield f"{name}={default!r}"
         else:
             yield f"{name}: {_type_name(hint)} = {default!r}"

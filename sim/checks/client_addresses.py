@@ -1,6 +1,6 @@
 """Checks the simulator's invariant I45: an export that keeps the client's address never masquerades or misroutes.
 
-Users' commands say which exports have the option, and the return paths are those that the containers of the world
+Users' commands say which exports keep it, and the return paths are those that the containers of the world
 have. I39 checks that such an export does use the endpoints whose paths can work.
 """
 
@@ -30,7 +30,7 @@ def nothing_falls_back(conditions: Conditions) -> Iterator[str]:
 
 
 def the_option_takes_effect(conditions: Conditions) -> Iterator[str]:
-    """An export follows its latest definition, and one without the option masquerades."""
+    """An export follows its latest definition, whether that has named a mode or not."""
     services = conditions.simulation.expected.services
     for number, promised, informed in informed_hosts(conditions):
         for host in informed if not promised.is_gone else ():

@@ -45,7 +45,7 @@ class ExpectedServices:
         self._shared: OrderedSet[int] = OrderedSet()
         """The services that several hosts change."""
         self.modes: dict[int, OrderedSet[bool]] = {}
-        """By service, the values of `--keep-client-address` with which it has ever been requested."""
+        """By service, the modes that it has ever had to have: True for keeping the client's address."""
         self.exposures: dict[tuple[int, str], bool | None] = {}
         """By host and named network, whether the host is exposed there; None while that is unknown."""
 
@@ -81,8 +81,19 @@ class ExpectedServices:
         self._services[service] = promised
         return True
 
+    def default_mode(self, service: int, listener: str) -> bool | None:
+        """Return whether an export of IPv4 containers without an option keeps the client's address; None if unknown."""
+        if listener == ALL_HOSTS:
+            return False
+        expected = self._services.get(service)
+        if expected is None or not expected.is_sure:
+            return None if service in self.modes else True
+        is_import = bool(expected.network) and not expected.container
+        is_new = expected.is_gone or is_import or expected.listener == ALL_HOSTS
+        return is_new or expected.keeps_client_address
+
     def record_mode(self, service: int, *, keeps_client_address: bool) -> None:
-        """Record the option of a definition whose request was just recorded."""
+        """Record the mode of a definition whose request was just recorded."""
         self.modes.setdefault(service, OrderedSet()).add(keeps_client_address)
         if service in self._services:
             self._services[service].keeps_client_address = keeps_client_address

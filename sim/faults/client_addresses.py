@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from sim.action import Action, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.faults.network_services import ServeOnNetwork
-from sim.faults.services import BindService, Export, RemoveService
+from sim.faults.services import BindService, Export, RemoveService, has_only_ipv4
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import netns_of
@@ -66,11 +66,11 @@ def _new_exports(context: GeneratorContext, host: Host) -> Iterator[Action]:
     if context.count("keeping service") >= SERVICES_MAX:
         return
     index, number = HostIndex(host.index), _next_number(context)
-    yield Export(index, number, keeps_client_address=True)
+    yield Export(index, number, keeps_client_address=None if has_only_ipv4(host) else True)
     users = [user for users in context.simulation.expected.users for user in users.values() if user.network]
     if users:
         user = context.entropy.choice(users)
-        yield ServeOnNetwork(index, number, user.network, user.container, keeps_client_address=True)
+        yield ServeOnNetwork(index, number, user.network, user.container, keeps_client_address=None)
 
 
 def _changes_of_exports(context: GeneratorContext, host: Host, container: str) -> Iterator[Action]:

@@ -32,8 +32,8 @@ class ServeOnNetwork(HostAction):
     """The container of an export, on any host; empty for an import of an external server."""
     is_everywhere: bool = False
     """Whether all hosts serve it, instead of only this one."""
-    keeps_client_address: bool = False
-    """As in `Export`. The step is also skipped for an import."""
+    keeps_client_address: bool | None = False
+    """As in `Export`. The step is also skipped for an import, unless this is False."""
     tone = ActionCategory.USE
     phrases = ("a service is created on a Docker network", "{} services are created on Docker networks")
 
@@ -42,12 +42,15 @@ class ServeOnNetwork(HostAction):
         if host.replica is None or not host.config.datapath:
             return False
         keeps = self.keeps_client_address
-        if keeps and (self.is_everywhere or not self.target):
+        if (keeps and self.is_everywhere) or (keeps is not False and not self.target):
             return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
+        mode = services.default_mode(self.service, listener) if keeps is None else keeps
+        if mode is None:
+            return False
         if not services.record_request(host.index, self.service, self.target, self.network, listener=listener):
             return False
-        services.record_mode(self.service, keeps_client_address=keeps)
+        services.record_mode(self.service, keeps_client_address=mode)
         simulation.has_named_networks = True
         kind, target = ("export", self.target) if self.target else ("import", EXTERNAL_SERVER)
         port, hosts = str(services.port_of(self.service)), ("all",) if self.is_everywhere else ()

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.events import ServiceBind, ServiceRemove, ServiceSet
+from core.types import is_v4
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.services import ALL_HOSTS, name_of
 from sim.faults.generator import GeneratorContext
@@ -30,8 +31,9 @@ class Export(HostAction):
     """The endpoint; empty for all containers."""
     is_everywhere: bool = False
     """Whether all hosts listen on the port, instead of only this one."""
-    keeps_client_address: bool = False
-    """`--keep-client-address`. The step is skipped if it also names all hosts, which the agent refuses."""
+    keeps_client_address: bool | None = False
+    """True for `--keep-client-address`, False for `--masquerade`, and None for neither. The step is skipped if True
+    comes with all hosts, which the agent refuses, or if the result of None depends on the containers' families."""
     tone = ActionCategory.USE
     phrases = ("a service is created", "{} services are created or updated")
 
@@ -40,6 +42,11 @@ class Export(HostAction):
         if self.keeps_client_address and self.is_everywhere:
             return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
+        mode = self.keeps_client_address
+        if mode is None and (self.is_everywhere or has_only_ipv4(host)):
+            mode = simulation.expected.services.default_mode(self.service, listener)
+        if mode is None:
+            return False
         if host.replica is None or not simulation.expected.services.record_request(
             host.index, self.service, self.container, listener=listener
         ):
@@ -47,7 +54,7 @@ class Export(HostAction):
         hosts = ("all",) if self.is_everywhere else ()
         port = simulation.expected.services.port_of(self.service)
         keeps, targets = self.keeps_client_address, _targets(self.container)
-        simulation.expected.services.record_mode(self.service, keeps_client_address=keeps)
+        simulation.expected.services.record_mode(self.service, keeps_client_address=mode)
         command = ServiceSet(name, "export", str(port), hosts, targets, keeps_client_address=keeps)
         simulation.command(host, name, "set-service", command)
         return True
@@ -128,7 +135,8 @@ def exported(context: GeneratorContext, host: Host) -> Iterator[Action]:
     if context.count("service") < SERVICES_MAX:
         number = context.next("service")
         container = context.user(host, is_attached=True) if context.entropy.random() < TO_ONE else ""
-        yield Export(HostIndex(host.index), number, container, context.entropy.random() < EVERYWHERE)
+        is_everywhere = context.entropy.random() < EVERYWHERE
+        yield Export(HostIndex(host.index), number, container, is_everywhere, None if is_everywhere else False)
 
 
 def bound(context: GeneratorContext, host: Host) -> Iterator[Action]:
@@ -150,6 +158,11 @@ def silenced(context: GeneratorContext, host: Host) -> Iterator[Action]:
     if name:
         yield SetEndpointHealth(index, name)
         context.later(SICK_MS, lambda: iter((SetEndpointHealth(index, name, is_sick=False),)))
+
+
+def has_only_ipv4(host: Host) -> bool:
+    """Return whether a host's containers on `weave` get no IPv6 addresses."""
+    return all(is_v4(subnet.lo) for subnet in host.config.subnets)
 
 
 def _targets(container: str) -> tuple[str, ...]:

@@ -95,7 +95,8 @@ class Network:
         address = self._attach_game()
         game = str(self.lab.namespace("B", "game").path)
         with run_in(game, lambda: socket.create_server(("", PORT))) as server:
-            self.run("A", "weave", "service", "export", "game", str(PORT), "--network", NETWORK, "--to", address)
+            options = ("--network", NETWORK, "--to", address, "--masquerade")
+            self.run("A", "weave", "service", "export", "game", str(PORT), *options)
             eventually(lambda: address in self.lab.run("A", "nft", "list", "ruleset").stdout, "the export")
             before, port = self._esp_bytes(), (self.lab.address("A", "B"), PORT)
             with run_in(str(self.lab.namespace("B").path), lambda: socket.create_connection(port)) as client:

@@ -153,7 +153,8 @@ def state_of(hosts: Sequence[DockerHost]) -> list[object]:
         state += [
             [(it["Name"], it["State"], it["Locked"], it["AdmittedBy"], it["Containers"]) for it in members],
             [(it["Service"], it["Host"], it["InForce"], it["Used"]) for it in claims],
-            shell(host, f"weave policy ls; weave service ls; weave status dns; {RUNS}"),
+            # 0.17.0 prints a line only for the other mode.
+            shell(host, f"weave policy ls; weave service ls | grep -v 'masquerades its'; weave status dns; {RUNS}"),
         ]
     return state
 
@@ -186,7 +187,9 @@ def test_three_hosts_go_to_this_version_and_back_and_lose_nothing(
             stack.callback(pings.end)
         for old, new in (("0.17.0", VERSION), (VERSION, "0.17.0")):
             for host in hosts:
-                assert f"{old} -> {new}; 2 of 2 connections are back" in install(host, new)
+                output = install(host, new)
+                assert f"{old} -> {new}; 2 of 2 connections are back" in output
+                assert ("the export orders masquerades its clients" in output) == (new == VERSION)
                 assert client("busybox", "wget", "-qO-", "http://198.18.9.3:8080/order") == "teapot"
                 assert client("docker", "exec", "shop-web-1", "wget", "-qO-", "http://db/order") == "teapot"
                 assert "note:" not in shell(host, "cd /var/lib/shop; weave compose-up 2>&1")

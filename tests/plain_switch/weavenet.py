@@ -224,8 +224,8 @@ class Weavenet(Network):
     def _export(self, name: str) -> None:
         targets = [server_socket(it) for version in exported_versions(name) for it in addresses_of(name, version)]
         common = ("--check", "none", *(f"--on={host}" for host in EXPOSED))
-        if name in KEEP_CLIENTS:
-            common = (*common, "--keep-client-address")
+        if name != OUTSIDE:
+            common = (*common, "--keep-client-address" if name in KEEP_CLIENTS else "--masquerade")
         for protocol, suffix in PROTOCOLS.items():
             service, own_port = f"{name}-{protocol}", f"{EXPORTS[name]}{suffix}"
             if name == OUTSIDE:

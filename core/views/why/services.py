@@ -81,7 +81,7 @@ def _forwarding_text(record: ServiceRecord) -> str:
 
 def _client_address(record: ServiceRecord) -> Iterator[Step]:
     if record.keeps_client_address:
-        text = "it keeps the client's address (--keep-client-address), so replies return through the exporting host"
+        text = "it keeps the client's address, so replies return through the exporting host"
         yield Step(text, depth=1, is_main=True)
 
 

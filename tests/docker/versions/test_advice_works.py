@@ -69,7 +69,7 @@ def test_a_blocked_export_admits_only_the_clients_that_its_policy_names(lab: Pol
         network_policy("office", {"app": "grafana"}, ingress=[{"from": [{"ipBlock": {"cidr": f"{office}/32"}}]}])
     )
     command = ("weave", "service", "export", "dashboard", "3000", f"--to={name}:{PORT}")
-    host(*command)
+    host(*command, "--masquerade")
     eventually_contains(lambda: host("weave", "service", "ls"), "export it again with --keep-client-address")
     assert host(*quoted(host("weave", "service", "ls"), "weave why")[0]).startswith("denied")
     host(*command, "--keep-client-address")
@@ -106,7 +106,7 @@ def test_a_rule_for_the_underlay_address_admits_a_host_that_gets_a_narrower_subn
     near, far = lab.hosts
     lab.run(far, "outer", "-eWEAVE_CIDR=ip:10.40.7.9/12", "-lapp=outer", is_proxied=True)
     lab.run(far, "inner", "-eWEAVE_CIDR=ip:10.40.7.10/24", is_proxied=True)
-    near("weave", "service", "export", "outer", "3200", f"--to=10.40.7.9:{PORT}")
+    near("weave", "service", "export", "outer", "3200", f"--to=10.40.7.9:{PORT}", "--masquerade")
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3200))
     former = overlay_addresses(near)[""]
 
@@ -116,7 +116,7 @@ def test_a_rule_for_the_underlay_address_admits_a_host_that_gets_a_narrower_subn
 
     admit([HOSTS[0]])
     assert lab.reaches(lab.outside, HOSTS[0], 3200)
-    near("weave", "service", "export", "inner", "3201", f"--to=10.40.7.10:{PORT}")
+    near("weave", "service", "export", "inner", "3201", f"--to=10.40.7.10:{PORT}", "--masquerade")
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3201))
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3200))
     admit(former)

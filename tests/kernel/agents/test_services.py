@@ -187,16 +187,27 @@ def test_export_at_a_terminal_names_its_addresses_and_a_policy_that_blocks_its_c
     head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "closed"}}
     (tmp_path / "policy").write_text(json.dumps({**head, "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}}))
     world.weave("A", "policy", "apply", str(tmp_path / "policy"))
-    export = ("weave", "service", "export", "web", "8080", "--on=B", f"--to={world.address('C.c1')}:8000")
+    export: tuple[str, ...] = (
+        "weave",
+        "service",
+        "export",
+        "web",
+        "8080",
+        "--on=B",
+        f"--to={world.address('C.c1')}:8000",
+    )
     address = world.lab.address("B", "out")
     with world.serve("C.c1", 8000):
         try:
             piped = world.try_to("A", *export)
-            assert (piped.returncode, piped.stdout, piped.stderr) == (0, "", "")
-            eventually(lambda: "note: a network policy denies" in world.weave("A", "service", "ls"))
+            assert (piped.returncode, piped.stdout) == (0, "")
+            assert piped.stderr.startswith("a network policy denies all outside clients of web")
+            export = (*export, "--masquerade")
+            world.weave("A", *export[1:])
+            eventually(lambda: "note: a network policy denies the connections" in world.weave("A", "service", "ls"))
             output = world.run("A", "script", "-qec", shlex.join(export), "/dev/null")
             assert re.search(rf"^  B: .*{re.escape(address)}\b", output, re.MULTILINE)
-            assert "note: a network policy denies the connections that B forwards" in output
+            assert output.count("a network policy denies the connections that B forwards") == 1
             assert world.query("out", address, 8080) == ""
         finally:
             world.weave("A", "policy", "rm", "closed")

@@ -372,7 +372,7 @@ export class Details {
         ["Advice", withCommands(item.advice)],
         ...item.caveats.map((caveat) => ["Note", withCommands(caveat)]),
         ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "exported" : "imported"}`],
-        ["Client address", item.keeps_client_address ? "kept" : ""],
+        ["Client address", item.keeps_client_address ? "kept" : item.kind === "export" ? "masqueraded" : ""],
         ["Network", this.model.section("networks").has(item.network) ? this.to("networks", item.network, item.network) : item.network],
         ["Hosts", item.hosts.length ? lines(item.hosts.map(hostLine)) : "all"],
         ["Targets", lines(item.targets.map(code))],

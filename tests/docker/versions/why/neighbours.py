@@ -51,7 +51,7 @@ def in_nested_subnet(lab: PolicyLab, outer: Client) -> Iterator[Connection]:
     for host, app, (name, address) in zip(lab.hosts, "ab", NESTED.items(), strict=True):
         namespace = lab.run(host, name, f"-eWEAVE_CIDR=ip:{address}/24", *labels(app), is_proxied=True)
         addresses[Client(name, namespace)] = address
-    near("weave", "service", "export", "nested", str(NESTED_EXPORT), f"--to={NESTED['inner2']}:{PORT}")
+    near("weave", "service", "export", "nested", str(NESTED_EXPORT), f"--to={NESTED['inner2']}:{PORT}", "--masquerade")
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], NESTED_EXPORT))
     yield from _among("nested", addresses)
     yield from (Connection("isolated", outer, address, PORT) for address in NESTED.values())

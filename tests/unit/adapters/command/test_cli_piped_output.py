@@ -1,7 +1,7 @@
 """Tests that scripts read what they read in version 0.7.0, whose output for the same network is recorded in a file.
 
-Never record that file again. JSON may gain fields, `weave status` may gain lines, and advice may be reworded
-(`docs/reference/stability.md`).
+Never record that file again. JSON may gain fields, `weave status` and `weave service ls` may gain lines, and advice may
+be reworded (`docs/reference/stability.md`).
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ CORRECTED = {"ls": ("cache.weave.local\n", "cache.weave.local (unreachable)\n")}
 """Wrong values in the recording, which the upgrade notes list: a dead host's container was shown as ready."""
 ADDED = re.compile(
     r"^ +Service: warnings\n( +Warning: .*\n)+\n"
-    r"|^ +(this host does not dial it,|no healthy endpoint for|Missing:) .*\n",
+    r"|^ +(this host does not dial it,|no healthy endpoint for|Missing:) .*\n"
+    r"|^  masquerades its clients\n",
     re.M,
 )
-"""A block and a line of `weave status`, and steps of `weave why`, that this network did not have then."""
+"""A block and a line of `weave status`, steps of `weave why`, and an export's mode, which that version did not show."""
 DIGEST = re.compile(r'("Digest": ?")[0-9a-f]{32}')
 """The hash of all stored facts, which changes whenever a record gains a field."""
 RECORDED = {

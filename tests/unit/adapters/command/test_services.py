@@ -65,7 +65,8 @@ RunService = Callable[[str], tuple[str, list[Command]]]
 @pytest.mark.parametrize(
     ("args", "command"),
     [
-        ("export web 80", ServiceSet("web", "export", "80", (), ())),
+        ("export web 80", ServiceSet("web", "export", "80", (), (), keeps_client_address=None)),
+        ("export web 80 --masquerade", ServiceSet("web", "export", "80", (), (), keeps_client_address=False)),
         ("export web 80 --keep-client-address", ServiceSet("web", "export", "80", (), (), keeps_client_address=True)),
         (
             "export dns 53/udp --on h1 --on=h2 --to app:5353 --to shop_web_1 --to 10.32.0.7:53 --to [fd00::7]:53 "
@@ -77,19 +78,28 @@ RunService = Callable[[str], tuple[str, list[Command]]]
                 ("h1", "h2"),
                 ("app:5353", CONTAINER_ID, "10.32.0.7:53", "[fd00::7]:53"),
                 "x",
+                keeps_client_address=None,
             ),
         ),
         (
             "import db db.example.com:5432 192.0.2.7:5433 --port 5000 --on all",
             ServiceSet("db", "import", "5000", ("all",), ("db.example.com:5432", "192.0.2.7:5433")),
         ),
-        ("route gate 10123 time --on all", ServiceSet("gate", "export", "10123/udp", ("all",), ("time:123",))),
+        (
+            "route gate 10123 time --on all",
+            ServiceSet("gate", "export", "10123/udp", ("all",), ("time:123",), keeps_client_address=None),
+        ),
         ("bind web shop_web_1:81 nobody", ServiceBind("web", (f"{CONTAINER_ID}:81", "nobody"))),
         ("bind time shop_web_1:81", ServiceBind("time", ("shop_web_1:81",))),
     ],
 )
 def test_arguments_are_translated_into_service_commands(run_service: RunService, args: str, command: Command) -> None:
     assert run_service(args) == ("", [command])
+
+
+def test_the_two_modes_exclude_each_other() -> None:
+    with pytest.raises(UsageError, match="--masquerade cannot be combined with --keep-client-address"):
+        service(["export", "web", "80", "--masquerade", "--keep-client-address"])
 
 
 def test_rm_continues_with_the_other_services_after_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -116,6 +126,7 @@ def test_ls_shows_services_with_hosts_targets_and_problems(run_service: RunServi
         "time  import  123/udp  me     192.0.2.7:123",
         "  ! no healthy endpoint for 192.0.2.7:123; run 'weave service ls' on a host that serves it to see why",
         "web   export  80/tcp   all    3f3f3f3f3f3f:8080",
+        "  masquerades its clients",
         f"  ! {web}, and start its server",
     ]
     (listed,) = json.loads(run_service("ls web --json")[0])
@@ -159,9 +170,11 @@ def test_named_network_keeps_the_name_of_a_local_container(
     run_service: Callable[[str], tuple[str, list[Command]]],
 ) -> None:
     _, commands = run_service("export shop 80 --to shop_web_1:80 --network shop.default")
-    assert commands == [ServiceSet("shop", "export", "80", (), ("shop_web_1:80",), network="shop.default")]
+    assert commands == [
+        ServiceSet("shop", "export", "80", (), ("shop_web_1:80",), network="shop.default", keeps_client_address=None)
+    ]
     _, commands = run_service("export shop 80 --to shop_web_1:80 --network weave")
-    assert commands == [ServiceSet("shop", "export", "80", (), (f"{CONTAINER_ID}:80",))]
+    assert commands == [ServiceSet("shop", "export", "80", (), (f"{CONTAINER_ID}:80",), keeps_client_address=None)]
 
 
 def test_empty_network_is_not_taken_for_weave() -> None:

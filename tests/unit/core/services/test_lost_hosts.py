@@ -15,7 +15,7 @@ from core.views.why.explain import explain
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 GAME = ServiceRecord("game", 1, "export", "udp", 27015, (CAT,), ("10.32.0.7:80",), (), "none", 7)
-MOVE = "weave service export game 27015/udp --to 10.32.0.7:80"
+MOVE = "weave service export game 27015/udp --to 10.32.0.7:80 --masquerade"
 
 
 def without_cat(service: ServiceRecord, *endpoints: tuple[PeerName, str]) -> Hosts:
@@ -76,7 +76,7 @@ def test_export_on_a_lost_host_comes_with_the_command_that_moves_it(state: str) 
 def test_advice_keeps_the_other_hosts_and_a_whole_container_id() -> None:
     target = f"{'3f' * 32}:80"
     for text in views(without_cat(replace(GAME, hosts=(BOB, CAT), targets=(target,)))):
-        assert f"--to {target} --on bob'" in text
+        assert f"--to {target} --on bob --masquerade'" in text
 
 
 def test_route_to_a_dead_import_names_the_import() -> None:
@@ -89,7 +89,13 @@ def test_route_to_a_dead_import_names_the_import() -> None:
 
 @pytest.mark.parametrize(
     ("bound_to", "command"),
-    [((ANN,), MOVE), ((ANN, CAT), MOVE), ((ANN, BOB), f"{MOVE} --on bob"), ((BOB,), None), ((), None)],
+    [
+        ((ANN,), MOVE),
+        ((ANN, CAT), MOVE),
+        ((ANN, BOB), MOVE.replace("--masq", "--on bob --masq")),
+        ((BOB,), None),
+        ((), None),
+    ],
 )
 def test_reset_names_the_services_of_this_host(bound_to: tuple[str, ...], command: str | None) -> None:
     text = bound_services_text(without_cat(replace(GAME, hosts=bound_to)).past().describe())

@@ -20,7 +20,9 @@ def test_the_highest_revision_wins_whichever_host_writes_it() -> None:
     remote_record = ServiceRecord("web", 5, "export", "tcp", 8080, (), ("app:80",), (), "tcp", 0)
     host = Host(delta_of(LOW, put(service_key("web"), remote_record)))
     assert [service.port for service in host.services()] == [8080]
-    assert "was 'weave service export web 8080/tcp --to app:80 --on all'" in host.run_command(export("web", "80"))
+    assert "was 'weave service export web 8080/tcp --to app:80 --on all --masquerade'" in host.run_command(
+        export("web", "80")
+    )
     assert host.run_command(export("web", "80")) == "", "an equal service replaces nothing"
     assert [service.port for service in host.services()] == [80]
     own = host.book.replica.facts.get(ME, service_key("web"), ServiceRecord)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from core.events import CommandReceived, ServiceSet
 from tests.unit.adapters.agent.http.route_requests import send
 from tests.unit.adapters.agent.http.sample_hosts import host_with_web
@@ -12,8 +14,16 @@ from tests.unit.adapters.agent.http.sample_hosts import host_with_web
 
 def test_service_is_set_with_all_its_hosts_and_targets_and_a_warning_is_returned(tmp_path: Path) -> None:
     form = [("kind", "export"), ("port", "80"), ("host", "a"), ("host", "b"), ("target", "web:8080"), ("target", "www")]
-    command = ServiceSet("shop", "export", "80", ("a", "b"), ("web:8080", "www"))
+    command = ServiceSet("shop", "export", "80", ("a", "b"), ("web:8080", "www"), keeps_client_address=None)
     assert send(tmp_path, "POST /services/shop", form) == (200, "done", [command])
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"), [("export", "false"), ("export", ""), ("import", "true"), ("export-keep-client-address", "true")]
+)
+def test_masquerade_is_refused_where_it_has_no_clear_meaning(tmp_path: Path, kind: str, value: str) -> None:
+    outcome = send(tmp_path, "POST /services/shop", [("kind", kind), ("port", "80"), ("masquerade", value)])
+    assert outcome == (400, "masquerade must be 'true', and needs the service kind export\n", [])
 
 
 def test_unknown_kind_is_refused(tmp_path: Path) -> None:

@@ -25,6 +25,7 @@ def test_endpoints_and_problems_follow_their_service() -> None:
         "dns   import  53/udp  all    ns:53",
         "  ! cannot resolve ns",
         "web   export  80/tcp  me     e3e3e3e3e3e3:80",
+        "  masquerades its clients",
         "  10.32.0.7:80 at me: healthy",
         f"  [fd00::8]:80 at {LOW}: refused",
     ]
