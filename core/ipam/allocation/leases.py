@@ -15,8 +15,7 @@ from dataclasses import replace
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.keys import address_key, read_address_key
-from core.facts.types import AddressRecord, EphemeralRecord, gone, put
-from core.mesh.ephemeral_peers import is_ephemeral
+from core.facts.types import AddressRecord, gone, put
 from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName
 
@@ -179,9 +178,8 @@ class RemoteLeases:
     A host can have leases in ranges that it does not own, if it was removed (`weave rmpeer`) while it was alive, or if
     it was relaunched with another `--ipalloc-range` or `--ipalloc-init` while its containers kept running.
 
-    Leases of removed peers are ignored. However, a host launched with `--ephemeral` is removed on a timeout, without
-    confirmation that it is dead, so its last leases are `doubtful`: those addresses are allocated only when nothing
-    else is free.
+    The leases of removed peers keep no address from being allocated, but `core.ipam.allocation.reuse_order` may defer
+    it.
     """
 
     def __init__(self, context: Context) -> None:
@@ -204,11 +202,10 @@ class RemoteLeases:
         removed = self._context.removed_peers()
         return [lease for lease in self._all_between(lo, hi) if lease[1] not in removed]
 
-    def doubtful(self, lo: int, hi: int) -> list[Address]:
-        """Return the addresses in `[lo, hi)` that removed ephemeral hosts last reported in use, ascending."""
-        facts, removed = self._context.facts, self._context.removed_peers()
-        leases = self._all_between(lo, hi) if facts.has(EphemeralRecord) else ()
-        return list({address: None for address, peer in leases if peer in removed and is_ephemeral(facts, peer)})
+    def of_removed_peers(self, lo: int, hi: int) -> list[RemoteLease]:
+        """Return the pairs that `between` leaves out, ascending."""
+        removed = self._context.removed_peers()
+        return [lease for lease in self._all_between(lo, hi) if lease[1] in removed]
 
     def _all_between(self, lo: int, hi: int) -> list[RemoteLease]:
         self._catch_up()

@@ -1,5 +1,7 @@
 """Limits how long a request waits for addresses outside nested subnets (`core.ipam.nested_subnets`).
 
+The same limit applies to a request that avoids released addresses (`core.ipam.allocation.reuse_order`).
+
 A host that is cut off must still start containers. So when no other host can grant such addresses, or none has within
 `WAIT_MS`, the request accepts any address of its subnet.
 """
@@ -23,7 +25,7 @@ class OutsideWaits:
         self._is_armed = False
 
     def is_over(self, key: str) -> bool:
-        """Return whether a request accepts an address inside a nested subnet."""
+        """Return whether a request accepts an address inside a nested subnet, or a released one."""
         return key in self._due_ms and self._due_ms[key] <= self._context.at.mono_ms
 
     def wait(self, key: str) -> None:

@@ -7,7 +7,7 @@ cleanup. When a request waits for long, this module logs the reason, because the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from core.config import WEAVE_NET
@@ -16,9 +16,10 @@ from core.facts.causes import Reason
 from core.facts.types import NOBODY
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_reasons import RANGE_FULL_HINT, Obstacle
+from core.ipam.allocation.reuse_order import Doubt
 from core.ipam.nested_subnets import NestedSubnets
 from core.ipam.removal.unreachable_peers import removal_caveat
-from core.ipam.ring.owned_ranges import Space
+from core.ipam.ring.owned_ranges import Range, Space
 from core.ipam.ring.ring import Ring
 from core.ipam.ring.space_requests import Outcome, SpaceRequests, WantedRange
 from core.log_level import LogLevel
@@ -104,10 +105,10 @@ class SpaceNeeded:
     ranges: tuple[WantedRange, ...]
     """What to request from their owners."""
     delay: Delay
-    avoids_nested: bool = False
-    """The search has left out nested subnets, in which it may succeed."""
+    has_fallback: bool = False
+    """The search has left out nested subnets or released addresses, with which it may succeed."""
     has_donor: bool = False
-    """Another host may still grant space outside the nested subnets."""
+    """Another host may still grant better addresses."""
 
 
 Shortages = dict[tuple[Subnet, tuple[Address, ...], bool], SpaceNeeded]
@@ -155,9 +156,9 @@ class AddressFinder:
         self._nested = nested
 
     def look(
-        self, allocation: PendingAllocation, shortages: Shortages | None = None, *, may_nest: bool = False
+        self, allocation: PendingAllocation, shortages: Shortages | None = None, *, has_waited: bool = False
     ) -> AddressesFound | AllocationFailed | SpaceNeeded:
-        """Find all addresses that a request wants. With `may_nest`, nested subnets are used if nothing else is free."""
+        """Find all addresses that a request wants. Once it `has_waited`, nested subnets and released ones will do."""
         chosen: dict[Subnet | Cidr, Cidr] = {}
         needs: list[SpaceNeeded] = []
         for want in allocation.wants:
@@ -167,7 +168,7 @@ class AddressFinder:
                 answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
                 taken = tuple(cidr.address for cidr in chosen.values())
-                answer = self._allocate(allocation, want, taken, shortages, may_nest=may_nest)
+                answer = self._allocate(allocation, want, taken, shortages, has_waited=has_waited)
             if isinstance(answer, AllocationFailed):
                 return answer
             if isinstance(answer, SpaceNeeded):
@@ -178,7 +179,7 @@ class AddressFinder:
             return SpaceNeeded(
                 tuple({key: None for need in needs for key in need.ranges}),
                 needs[0].delay,
-                avoids_nested=any(need.avoids_nested for need in needs),
+                has_fallback=any(need.has_fallback for need in needs),
                 has_donor=any(need.has_donor for need in needs),
             )
         return AddressesFound(tuple(chosen[want] for want in allocation.wants))
@@ -190,21 +191,21 @@ class AddressFinder:
         taken: tuple[Address, ...],
         shortages: Shortages | None,
         *,
-        may_nest: bool,
+        has_waited: bool,
     ) -> AddressesFound | SpaceNeeded:
         held = self._leases.of(allocation.ident)
         same = [cidr for cidr in held if cidr.address in subnet and cidr.prefix == subnet.prefix]
         if same and allocation.replaces is None:
             return AddressesFound((same[0],))
-        if shortages is not None and (subnet, taken, may_nest) in shortages:
-            return shortages[subnet, taken, may_nest]
-        result = self._search(subnet, taken, allocation.choice, may_nest=may_nest)
+        if shortages is not None and (subnet, taken, has_waited) in shortages:
+            return shortages[subnet, taken, has_waited]
+        result = self._search(subnet, taken, allocation.choice, has_waited=has_waited)
         if shortages is not None and isinstance(result, SpaceNeeded):
-            shortages[subnet, taken, may_nest] = result
+            shortages[subnet, taken, has_waited] = result
         return result
 
     def _search(
-        self, subnet: Subnet, taken: tuple[Address, ...], choice: int, *, may_nest: bool
+        self, subnet: Subnet, taken: tuple[Address, ...], choice: int, *, has_waited: bool
     ) -> AddressesFound | SpaceNeeded:
         hosts = self._universe.clip(subnet)
         assert hosts is not None, "others were refused when they came"
@@ -214,12 +215,16 @@ class AddressFinder:
         if address is not None and choice:
             free = [at for run in self._space.preferred_runs(*hosts, avoided, within=outside) for at in range(*run)]
             address = Address(free[choice % len(free)])
-        if address is None and outside != (hosts,):
-            if not may_nest:
+        if address is None:
+            released = self._first_deferred(outside, Doubt.RELEASED, used)
+            is_worth_asking = released is not None and any(self._space.may_get_preferred(*part) for part in outside)
+            if not has_waited and (is_worth_asking or (released is None and outside != (hosts,))):
                 keys, has_donor = self._space_requests.choose_among(outside)
-                why = f"this host has no free address in {subnet} outside the narrower subnets in use; requested more"
-                return SpaceNeeded(keys, Delay(Obstacle.ASKED, why), avoids_nested=True, has_donor=has_donor)
-            address = self._space.lowest_free(*hosts, avoided)
+                which = "outside the narrower subnets in use" if released is None else "that was not just released"
+                why = f"this host has no free address in {subnet} {which}; requested more"
+                return SpaceNeeded(keys, Delay(Obstacle.ASKED, why), has_fallback=True, has_donor=has_donor)
+            # The risk of a released address ends with the outage, but an address in a nested subnet stays there.
+            address = released or self._nested_address(hosts, outside, avoided)
         if address is not None:
             return AddressesFound((Cidr(address, subnet.prefix),))
         key = (*hosts, False)
@@ -227,8 +232,18 @@ class AddressFinder:
         # A stopped container's static address is used only if no other host can grant space.
         address = None if delay.obstacle is Obstacle.ASKED else self._space.lowest_free(*hosts, used)
         if address is None and (delay.obstacle is Obstacle.FULL or self._space.has_only_possibly_used(*hosts)):
-            address = self._space.lowest_possibly_used(*hosts, used)
+            address = self._first_deferred((hosts,), Doubt.POSSIBLY_IN_USE, used)
         return SpaceNeeded((key,), delay) if address is None else AddressesFound((Cidr(address, subnet.prefix),))
+
+    def _nested_address(self, hosts: Range, outside: tuple[Range, ...], without: Collection[Address]) -> Address | None:
+        if outside == (hosts,):
+            return None
+        return self._space.lowest_free(*hosts, without) or self._first_deferred((hosts,), Doubt.RELEASED, without)
+
+    def _first_deferred(self, ranges: Iterable[Range], doubt: Doubt, without: Collection[Address]) -> Address | None:
+        """Return the next address with a doubt. The static address of a stopped container comes last."""
+        free = [at for lo, hi in ranges for at in self._space.deferred_free(lo, hi, doubt) if at not in without]
+        return min(free, key=lambda address: address in self._leases.named, default=None)
 
     def _claim(self, ident: str, cidr: Cidr, *, is_in_use: bool) -> AddressesFound | AllocationFailed | SpaceNeeded:
         address, text = cidr.address, address_text(cidr.address)

@@ -13,8 +13,10 @@ from __future__ import annotations
 from core.context import Context
 from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.causes import Cause, Mark, Reason
+from core.ipam.address_range import hosts_of
 from core.ipam.allocation.leases import Leases
 from core.ipam.allocation.pending_allocations import PendingAllocation
+from core.ipam.allocation.reuse_order import released_addresses
 from core.ipam.ring.owned_ranges import Space
 from core.types import Cidr
 
@@ -29,14 +31,19 @@ def keep(context: Context, leases: Leases, cidr: Cidr) -> None:
         leases.take(HOLDER, cidr, Reason(Cause.ALLOCATE, (Mark.REUSED,)))
 
 
-def reuse(leases: Leases, space: Space, allocation: PendingAllocation) -> None:
-    """Lease a spare to a request of Docker's IPAM driver, if one fits and is still this host's."""
+def reuse(context: Context, leases: Leases, space: Space, allocation: PendingAllocation, *, may_assign: bool) -> None:
+    """Lease a spare to a request of Docker's IPAM driver, if one fits and is still this host's.
+
+    While the host `may_assign` other addresses, a deferred one is used only if none of those is free.
+    """
     if not allocation.ident.startswith(DOCKER_IDENT_PREFIX) or leases.of(allocation.ident):
         return
     usable = (cidr for cidr in leases.of(HOLDER) if space.owns(cidr.address) and not space.remote_holder(cidr.address))
     for spare in usable:
         # The static address of a stopped container is left for it.
         is_dynamic = spare.subnet in allocation.wants and spare.address not in leases.named
+        if is_dynamic and may_assign and released_addresses(context, spare.address, spare.address + 1):
+            is_dynamic = space.lowest_free(*hosts_of(spare.subnet), leases.named) is None
         if is_dynamic or spare in allocation.wants:
             leases.drop(HOLDER, spare.address)
             leases.take(allocation.ident, spare, allocation.why.marked(Mark.REUSED))

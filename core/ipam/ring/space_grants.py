@@ -9,9 +9,12 @@ and then twice what it already owns with each request, so a busy host needs only
 
 from __future__ import annotations
 
+from itertools import islice
+
 from core.context import Context
 from core.facts.types import EphemeralRecord
 from core.ipam.allocation.leases import Leases
+from core.ipam.allocation.reuse_order import Doubt
 from core.ipam.nested_subnets import NestedSubnets
 from core.ipam.removal.takeover_votes import takeovers
 from core.ipam.ring.owned_ranges import Range, Space
@@ -92,13 +95,14 @@ class SpaceGrants:
     def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
         """Return the free ranges to grant from.
 
-        Nested subnets, static addresses, and addresses that may still be in use come last, in this order.
+        Nested subnets, static addresses, and those of `core.ipam.allocation.reuse_order` come last, in this order.
         """
         space, named = self._space, self._leases.named
         runs = (
             list(space.preferred_runs(lo, hi, named, within=self._nested.outside(lo, hi)))
             or list(space.preferred_runs(lo, hi, named))
             or list(space.preferred_runs(lo, hi))
+            or [(address, Address(address + 1)) for address in islice(space.deferred_free(lo, hi, Doubt.RELEASED), 1)]
         )
         return runs or (list(space.free_runs(lo, hi)) if space.has_only_possibly_used(lo, hi) else [])
 
