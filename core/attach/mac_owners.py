@@ -6,6 +6,8 @@ it was attached with.
 The datapath drops a container's frame if the source address belongs to another owner (`ReservedMacs`). Source addresses
 without an owner are allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are
 attached with the same MAC address, both keep the address, and an alarm names the two containers.
+
+Non-IP and VLAN-tagged frames belong to the subnets of the container that owns their source address.
 """
 
 from __future__ import annotations
@@ -13,6 +15,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
+from core.attach.subnet_isolation import cidrs_of
 from core.component import Component
 from core.context import Context
 from core.facts.derived import Index
@@ -44,8 +47,7 @@ class MacOwners(Component):
     def facts_changed(self) -> None:
         """Trigger reconciliation of the shards whose addresses have changed."""
         for octet in self._shards.take_changes():
-            macs = {_mac_of(peer, record) for (peer, _), record in self._shards[octet].items()}
-            before, self._objects[octet] = self._objects.get(octet), ReservedMacs(octet, tuple(sorted(macs)))
+            before, self._objects[octet] = self._objects.get(octet), self._reserved(octet)
             if before != self._objects[octet] and self._context.config.guards_macs:
                 self._context.kernel.dirty((MAC_SHARD, octet))
 
@@ -74,6 +76,16 @@ class MacOwners(Component):
                 "recreate one of them without a fixed MAC address, or give each container its own",
                 subject=mac,
             )
+
+    def _reserved(self, octet: str) -> ReservedMacs:
+        owners = [(_mac_of(peer, record), record) for (peer, _), record in self._shards[octet].items()]
+        subnets = [
+            (mac, cidr.subnet) for mac, it in owners if isinstance(it, AttachmentRecord) for cidr in cidrs_of(it)
+        ]
+        # The default subnet needs no entries, and in a large cluster it has all containers.
+        listed = {mac for mac, subnet in subnets if subnet not in self._context.config.subnets}
+        pairs = {(mac, str(subnet)) for mac, subnet in subnets if mac in listed}
+        return ReservedMacs(octet, tuple(sorted({mac for mac, _ in owners})), tuple(sorted(pairs)))
 
     def _describe(self, peer: PeerName, key: str) -> str:
         record = self._context.facts.get(peer, peer_key(), PeerRecord)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.nat_objects import BridgeAddress, Listener, Services
 from core.kernel.objects import (
@@ -451,6 +452,7 @@ class FakeKernel:
         trees: dict[int, Branch] = {}
         plugs: dict[int, Plug] = {}
         subnets: list[str] = []
+        mac_subnets: list[tuple[str, str]] = []
         ports: dict[EndpointId, PolicyPort] = {}
         for key, item in self._objects.items():
             match item:
@@ -467,6 +469,8 @@ class FakeKernel:
                     trees[item.source] = Branch(item.parent, exits, item.parent_number or 0)
                 case IsolatedSubnet():
                     subnets.append(item.subnet)
+                case ReservedMacs():
+                    mac_subnets += item.subnets
                 case PolicyPort():
                     ports[item.container, item.ifname] = item
                 case ContainerVeth() | LibnetworkVeth():
@@ -484,5 +488,5 @@ class FakeKernel:
                     )
         accepted = tuple(tunnel.address for tunnel in self.tunnels() if tunnel.tries_fastdp)
         arp = (DirectedArp().key in self._objects, self.holders)
-        rules = PacketFilter(tuple(subnets), ports, self.policy)
+        rules = PacketFilter(tuple(subnets), ports, self.policy, tuple(mac_subnets))
         return Tables(number, has_port, is_joined, hops, trees, plugs, self.macs, has_tap, accepted, *arp, rules)

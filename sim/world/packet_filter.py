@@ -1,7 +1,8 @@
-"""Models how one host's eBPF programs filter IP packets: subnet isolation, anti-spoofing and network policy.
+"""Models how one host's eBPF programs filter frames: subnet isolation, anti-spoofing and network policy.
 
 `packets` calls these functions where `datapath/bpf/subnets.h` and `policy.h` call those of the same names. Every
-packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, and the host's stack.
+packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, the host's stack,
+and what policies do to non-IP frames.
 """
 
 from __future__ import annotations
@@ -45,6 +46,8 @@ class PacketFilter:
     ports: Mapping[tuple[str, str], PolicyPort] = field(default_factory=dict)
     """By container and interface name. Without any, no policy applies."""
     entries: Mapping[Key, PolicyEntry] = field(default_factory=dict)
+    mac_subnets: tuple[tuple[str, str], ...] = ()
+    """Pairs of a MAC address and a subnet of its container, as in `ReservedMacs`."""
 
     def subnets_allow_sending(self, sender: Membership, packet: Packet) -> bool:
         """Return whether subnet isolation lets a container send a packet."""
@@ -60,6 +63,13 @@ class PacketFilter:
         if is_group or _is_in(packet.source, self.subnets):
             return False
         return receiver.is_open or _is_in(packet.target, receiver.subnets)
+
+    def shares_subnet_with_sender(self, receiver: Membership, source_mac: str) -> bool:
+        """Return whether subnet isolation lets a container receive a non-IP or VLAN-tagged frame."""
+        if not receiver.subnets:
+            return True
+        subnets = [subnet for mac, subnet in self.mac_subnets if mac == source_mac]
+        return any(subnet in receiver.subnets for subnet in subnets) if subnets else receiver.is_open
 
     def is_forged(self, sender: tuple[str, str], packet: Packet) -> bool:
         """Return whether a packet has a source address that its interface must not use."""

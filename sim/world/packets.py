@@ -7,8 +7,8 @@ Forwarding takes no time, so tables do not change while a frame is in flight. `s
 entries that the programs would learn from the frame, and the caller applies them.
 
 Not modelled: frame sizes, fragments, ICMP errors, NAT, several MAC addresses behind one container interface (endpoint),
-and the bridge's own learning, which has no effect because every endpoint has a static entry. Only IP packets are
-filtered (`packet_filter`); other frames test forwarding alone.
+and the bridge's own learning, which has no effect because every endpoint has a static entry. Only IP packets and frames
+with `is_non_ip` are filtered (`packet_filter`); other frames test forwarding alone.
 """
 
 from __future__ import annotations
@@ -134,6 +134,8 @@ class Frame:
     target: str
     arp: Arp | None = None
     packet: Packet | None = None
+    is_non_ip: bool = False
+    """Whether it has another EtherType than IP and ARP, or a VLAN tag."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,13 +303,19 @@ class _Walk:
         rules, packet = self._tables[host].filter, self._frame.packet if is_filtered else None
         if not plug.is_up:
             self._drop(host, "down", _name(plug))
-        elif packet and not rules.subnets_allow_receiving(plug.membership, packet, is_group=self._is_group):
+        elif is_filtered and not self._subnets_allow_receiving(rules, plug.membership):
             self._drop(host, "subnet", _name(plug))
         elif packet and not rules.may_receive(plug.endpoint, packet):
             self._drop(host, "policy", _name(plug))
         else:
             where = (host, plug.endpoint)
             self.copies[where] = self.copies.get(where, 0) + 1
+
+    def _subnets_allow_receiving(self, rules: PacketFilter, receiver: Membership) -> bool:
+        frame = self._frame
+        if frame.is_non_ip:
+            return rules.shares_subnet_with_sender(receiver, frame.source)
+        return not frame.packet or rules.subnets_allow_receiving(receiver, frame.packet, is_group=self._is_group)
 
     # Between hosts.
 

@@ -514,7 +514,8 @@ def test_host_with_all_features_converges(subject: Subject) -> None:
         LibnetworkVeth(*names, "02:57:0a:20:00:05", MTU, cidrs, membership=Membership(("100.96.0.0/12",), False)),
         PolicyPort(*names[:3], SetId(1), NO_SET, tuple(cidr.partition("/")[0] for cidr in cidrs)),
         *(Tap(tap.NAME, MTU, PORT - 1), DnsPort(DNS_SERVER_DEVICE, "weave", MTU, (DNS_SERVER,)), DirectedArp()),
-        *(ReservedMacs("05", ("02:57:0a:20:00:05",)), AgentPortFirewall(PORT - 1, ("198.18.0.1", "fd00::1"))),
+        ReservedMacs("05", (mac := "02:57:0a:20:00:05",), ((mac, "10.2.0.0/24"), (mac, "fd00:2::/64"))),
+        AgentPortFirewall(PORT - 1, ("198.18.0.1", "fd00::1")),
         NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",), ("fd00:10:32::/64",)),
         *(BridgeAddress("weave", cidr) for cidr in ("10.32.0.9/12", "fd00:10:32::9/64")),
         Services(

@@ -9,6 +9,7 @@ from tests.plain_switch import kernel, twin_policy, twin_rules
 from tests.plain_switch.layout import (
     BRIDGE,
     BYSTANDERS,
+    CONTAINERS,
     ENDS,
     EXPORTS,
     EXPOSED,
@@ -59,6 +60,7 @@ class Twin(Network):
         return [*super().bridges, (SWITCH, CORE)]
 
     def start_hosts(self) -> None:
+        self._attached_macs = {name: original_mac(name) for name in CONTAINERS}
         self[SWITCH].ip(*(f"link add {bridge} up type bridge mcast_snooping 0" for bridge in (CORE, LAN_BRIDGE)))
         for host in self.hosts:
             self._start_host(host)
@@ -82,6 +84,10 @@ class Twin(Network):
             self._forget_former_endpoint()
 
     def attach(self, container: str, mac: str) -> None:
+        if self._attached_macs[container] != mac:
+            self._attached_macs[container] = mac
+            for host in self.hosts:
+                self[host].nft(twin_rules.non_ip_table(host, self._attached_macs))
         self.add_port(ENDS[container].host, container, mac=mac)
         self.raise_interface(container)
         self.wait_for_port(ENDS[container].host, self.port_name(container))
@@ -133,7 +139,7 @@ class Twin(Network):
         self[host].ip(f"link add {BRIDGE} address {original_mac(host)} up type bridge mcast_snooping 0")
         self._connect(host, twin_rules.TRUNK, CORE)
         self[host].ip(f"link set {BRIDGE} mtu {self.mtu}")
-        self[host].nft(twin_rules.switch_tables(host))
+        self[host].nft(twin_rules.switch_tables(host) + twin_rules.non_ip_table(host, self._attached_macs))
         self.attach_containers(host)
 
     def _connect(self, host: str, port: str, bridge: str) -> None:

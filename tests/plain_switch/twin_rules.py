@@ -7,7 +7,7 @@ Sources: "Connections through host NAT" in `datapath.md`, `expose.md`, `services
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import product
 
 from tests.plain_switch.host_rules import IP, server_socket
@@ -46,6 +46,7 @@ RESERVED_MACS = (*FOUNDERS, *(name for name in CONTAINERS if ENDS[name].kind == 
 """The hosts, and the containers that are never attached with another MAC address. Stories claim no other one."""
 ADDRESS_FIELDS = ((4, "ip saddr", "ip daddr"), (6, "ip6 saddr", "ip6 daddr"), (4, "arp saddr ip", "arp daddr ip"))
 IS_GROUP = "ether daddr & 01:00:00:00:00:00 == 01:00:00:00:00:00"
+IS_IP_OR_ARP = "ether type { ip, ip6, arp }"
 _KEPT_PORTS = ", ".join(str(EXPORTS[name]) for name in KEEP_CLIENTS)
 IS_FOR_KEPT_EXPORT = f"ct status dnat meta l4proto {{ tcp, udp }} ct original proto-dst {{ {_KEPT_PORTS} }}"
 UNCONFIGURED = {4: ("0.0.0.0", "169.254.0.0/16"), 6: ("::", "fe80::/10")}
@@ -87,6 +88,33 @@ table bridge switch {{
     icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
     {lines(f"{match} accept" for name in local for match in _awaits_source_nat(name))}
     {lines(f'oifname "to-{name}" {rule} drop' for name in local for rule in _may_not_receive(name))}
+  }}
+}}
+"""
+
+
+def non_ip_table(host: str, attached_macs: Mapping[str, str]) -> str:
+    """Return the table that keeps non-IP and tagged frames in the subnets of the container that was attached with
+    their source address. Those from any other address are in the default subnet."""
+    sending, receiving = [], []
+    for name in containers_on(host):
+        subnets = ENDS[name].subnets
+        members = [mac for other, mac in attached_macs.items() if any(it in subnets for it in ENDS[other].subnets)]
+        if MAIN in subnets:
+            strangers = [mac for mac in attached_macs.values() if mac not in members]
+            receiving.append(f'oifname "to-{name}" ether saddr {braces(strangers)} drop')
+        else:
+            sending.append(f'iifname "to-{name}" ether saddr != {attached_macs[name]} drop')
+            receiving.append(f'oifname "to-{name}" ether saddr != {braces(members)} drop')
+    return f"""
+add table bridge non-ip
+delete table bridge non-ip
+table bridge non-ip {{
+  chain prerouting {{ type filter hook prerouting priority -300
+    {lines((f"{IS_IP_OR_ARP} accept", *sending))}
+  }}
+  chain postrouting {{ type filter hook postrouting priority 400
+    {lines((f"{IS_IP_OR_ARP} accept", *receiving))}
   }}
 }}
 """

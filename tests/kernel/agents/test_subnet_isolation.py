@@ -44,8 +44,11 @@ ADDRESSES = {
     "B.red2": ("10.2.1.2/24", "fd00:1::2/64"),
     "B.green2": ("10.2.2.2/24", "fd00:2::2/64"),
     "B.plain2": ("10.32.0.2/12",),
+    "A.blue1": ("fd00:3::1/64",),
+    "B.blue2": ("fd00:3::2/64",),
 }
-"""The containers' addresses: two applications in separate subnets, one container in both, two in the default subnet."""
+"""The containers' addresses: two applications in separate subnets, one container in both, two in the default subnet,
+and an application with only IPv6."""
 TEXT = lab_file(NAME, "AB", launch=(*consensus(2), "--no-dns"), attached=ADDRESSES)
 MULTICAST, MULTICAST_MAC = "224.1.2.3", "01:00:5e:01:02:03"
 ALL_NODES, ALL_NODES_MAC = "ff02::1", "33:33:00:00:00:01"
@@ -89,14 +92,47 @@ def test_all_frames_pass_within_a_subnet_and_reach_multihomed_containers(world: 
         "question": ethernet(source_mac, BROADCAST_MAC, ARP, arp_request("10.2.1.1", source_mac, "10.2.1.77")),
     }
     assert receivers_of(world, "A.red1", frames) == {name: {"B.red2", "A.both"} for name in frames}
-    in_vlan = (7).to_bytes(2, "big") + IPV4.to_bytes(2, "big") + packet("192.168.7.1", "192.168.7.255")
-    unusual = {
-        "any ethertype": ethernet(source_mac, BROADCAST_MAC, EXPERIMENTAL, b""),
-        "a VLAN": ethernet(source_mac, BROADCAST_MAC, VLAN, in_vlan),
-    }
-    assert all({"B.red2", "A.both"} <= containers for containers in receivers_of(world, "A.red1", unusual).values())
     assert pings(world, "A.red1", "fd00:1::2")
     assert pings(world, "B.green2", "10.2.2.9")
+
+
+def non_ip_frames(source_mac: str, destination_mac: str) -> dict[str, bytes]:
+    in_vlan = (7).to_bytes(2, "big") + IPV4.to_bytes(2, "big") + packet("192.168.7.1", "192.168.7.255")
+    contents = {
+        "any EtherType": (EXPERIMENTAL, b""),
+        "the EtherType of learning frames": (0x9000, b""),
+        "a VLAN": (VLAN, in_vlan),
+        "a priority tag": (VLAN, bytes(2) + EXPERIMENTAL.to_bytes(2, "big")),
+    }
+    return {name: ethernet(source_mac, destination_mac, *content) for name, content in contents.items()}
+
+
+@pytest.mark.parametrize(
+    ("sender", "members"),
+    [
+        ("A.red1", {"B.red2", "A.both"}),
+        ("B.green2", {"A.green1", "A.both"}),
+        ("A.both", {"A.red1", "B.red2", "A.green1", "B.green2"}),
+        ("A.blue1", {"B.blue2"}),
+        ("A.plain1", {"B.plain2"}),
+    ],
+)
+def test_non_ip_and_tagged_frames_reach_only_the_senders_subnets(world: World, sender: str, members: set[str]) -> None:
+    source_mac = mac(world, sender)
+    frames = non_ip_frames(source_mac, BROADCAST_MAC)
+    expected = dict.fromkeys(frames, members)
+    for receiver in (location for location in ADDRESSES if location != sender):
+        for name, frame in non_ip_frames(source_mac, mac(world, receiver)).items():
+            frames[f"{name} to {receiver}"], expected[f"{name} to {receiver}"] = frame, members & {receiver}
+    assert receivers_of(world, sender, frames) == expected
+
+
+@pytest.mark.parametrize(("sender", "receivers"), [("A.red1", set()), ("A.plain1", {"B.plain2"})])
+def test_non_ip_frames_from_an_unowned_mac_address_pass_only_in_the_default_subnet(
+    world: World, sender: str, receivers: set[str]
+) -> None:
+    frames = non_ip_frames("02:00:00:00:77:77", BROADCAST_MAC)
+    assert receivers_of(world, sender, frames) == dict.fromkeys(frames, receivers)
 
 
 def test_default_subnet_allows_manual_link_local_and_dhcp_source_addresses(world: World) -> None:

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
@@ -181,6 +182,24 @@ def test_kernel_and_model_agree_on_isolation_and_policies(shared_twins: Twins, s
         trace = twins.send(host, pair, mac, packet=Packet(*map(address_of, addresses), *rng.choice(TESTED_PORTS)))
         outcomes |= {drop.why for drop in trace.drops} | {"delivered" for _ in trace.copies}
     assert outcomes >= {"delivered", "subnet", "policy", "forged"}
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_kernel_and_model_agree_on_the_subnets_of_non_ip_frames(shared_twins: Twins, seed: int) -> None:
+    rng, twins, outcomes = random.Random(seed), shared_twins, set()
+    twins.settle(TRIANGLE, ((0, 1),))
+    pairs, subnets = twins.pairs(), ("10.48.0.0/16", "10.48.0.0/24", "10.48.1.0/24", "fd00:48::/64")
+    for host, pair in pairs:
+        membership = Membership(tuple(rng.sample(subnets, rng.randint(1, 2))), is_open=rng.random() < 0.5)
+        twins.execute(host, Op(Verb.CHANGE, replace(pair, membership=membership)))
+    for host, octet in itertools.product(range(HOSTS), ("00", "01")):
+        macs = tuple(pair.mac for _, pair in pairs if pair.mac.endswith(octet))
+        entries = tuple((mac, subnet) for mac in macs for subnet in sorted(rng.sample(subnets, rng.randint(0, 2))))
+        twins.execute(host, Op(Verb.CREATE, ReservedMacs(octet, macs, entries)))
+    for (host, pair), mac in itertools.product((*pairs, (0, None)), (*(it.mac for _, it in pairs), EVERYBODY)):
+        trace = twins.send(host, pair, mac)
+        outcomes |= {drop.why for drop in trace.drops} | {"delivered" for _ in trace.copies}
+    assert outcomes == {"delivered", "subnet"}
 
 
 def restrict(twins: Twins, rng: random.Random, ips: dict[str, str]) -> None:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 
 from core.config import Config
 from core.facts.types import AttachmentRecord
+from core.ipam.address_range import universe_of
 from core.kernel.desired_interfaces import attachment_objects, in_order
 from core.kernel.objects import (
     FASTDP,
@@ -141,7 +142,7 @@ class Twins:
                 )
                 for index, container in enumerate(self.hosts[host].containers)
             ]
-            config = Config(peer=name, nickname=name, mtu=MTU)
+            config = Config(peer=name, nickname=name, mtu=MTU, universe=universe_of("10.32.0.0/12"))
             hops, branches = next_hops(graph, name), trees(graph, name)
             overlay = overlay_objects(config, ids[name], ids, hops, neighbours, branches, transports=transports)
             interfaces = (item for first in attachments for item in attachment_objects(config, *first))
@@ -200,7 +201,7 @@ class Twins:
     ) -> PacketTrace:
         """Send a frame from a container, or from the host if `pair` is None, and assert that both kernels agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
-        frame = Frame(source, target, arp, packet)
+        frame = Frame(source, target, arp, packet, is_non_ip=arp is None and packet is None)
         before = [self._drops(index) for index in range(HOSTS)]
         trace = self._send_in_model(host, pair, frame)
         self._serial += 1
@@ -302,7 +303,7 @@ class Twins:
         while "state forwarding" not in self.hosts[host].sh("bridge", "link", "show", "dev", pair.host_ifname).stdout:
             if time.monotonic() > deadline or not pair.is_intact:
                 break
-        frame = Frame(pair.mac, EVERYBODY)
+        frame = Frame(pair.mac, EVERYBODY, is_non_ip=True)
         for _ in range(2):
             self._send_in_model(host, pair, frame)
         container = next(c for c in self.hosts[host].containers if c.name == pair.container)

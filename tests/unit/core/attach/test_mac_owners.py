@@ -45,7 +45,7 @@ class Host(Driven):
         """Start a container on the neighbour, or remove it if `mac` is empty."""
         key = attachment_key(name, "ethwe")
         record = AttachmentRecord(
-            mac=mac, addresses=("10.32.0.9/12",), netns="/n", multicast_route=False, why="", at_ms=0
+            mac=mac, addresses=("10.32.0.9/24",), netns="/n", multicast_route=False, why="", at_ms=0
         )
         change = put(key, record) if mac else gone(key, AttachmentRecord)
         self.process(self.book.hears(1, Deltas((self._remote.write(Origin(HIGH, 1), (change,)),))))
