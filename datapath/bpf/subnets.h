@@ -89,8 +89,12 @@ static __always_inline int subnets_allow_receiving(struct __sk_buff *skb, __u32 
 		return shares_subnet_with_sender(skb, port);
 	if (is_member(port, &addrs->from))
 		return 1;
+	// The source may be forged or unspecified, and the sender's host cannot tell who has the destination MAC address.
+	int is_to = is_member(port, &addrs->to);
+	if (!is_to && is_in_isolated_subnet(&addrs->to))
+		return 0;
 	// Be strict with multicast packets, because the sender's subnet may be so new that this host does not know it yet.
 	if (is_to_group && addrs->kind == IP_PACKET)
 		return port->is_open && is_unconfigured(&addrs->from);
-	return !is_in_isolated_subnet(&addrs->from) && (port->is_open || is_member(port, &addrs->to));
+	return !is_in_isolated_subnet(&addrs->from) && (port->is_open || is_to);
 }

@@ -62,7 +62,7 @@ class PacketFilter:
             return True
         if is_group or _is_in(packet.source, self.subnets):
             return False
-        return receiver.is_open or _is_in(packet.target, receiver.subnets)
+        return _is_in(packet.target, receiver.subnets) or (receiver.is_open and not _is_in(packet.target, self.subnets))
 
     def shares_subnet_with_sender(self, receiver: Membership, source_mac: str) -> bool:
         """Return whether subnet isolation lets a container receive a non-IP or VLAN-tagged frame."""

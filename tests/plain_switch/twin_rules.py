@@ -216,6 +216,9 @@ def _awaits_source_nat(container: str) -> Iterator[str]:
 
 def _may_not_receive(container: str) -> Iterator[str]:
     yield from (_in_other_subnet(container, version, source) for version, source, _ in ADDRESS_FIELDS)
+    for version, source, destination in ADDRESS_FIELDS:
+        from_outside = " ".join(f"{source} != {cidr}" for cidr in _own_subnets(container, version))
+        yield f"{from_outside} {_in_other_subnet(container, version, destination)}"
     for version in VERSIONS:
         senders = (*_own_subnets(container, version), *UNCONFIGURED[version])
         yield f"{IS_GROUP} {IP[version]} saddr != {braces(senders)}"

@@ -182,6 +182,21 @@ def test_spoofed_frames_do_not_reach_another_subnet(world: World, attacker: str)
     assert not any(spoofed.values()), "spoofed frames must not reach a multihomed container either"
 
 
+def test_packets_for_the_senders_own_subnet_do_not_reach_the_default_subnet(world: World) -> None:
+    """The default subnet accepts external and unspecified sources, and the sender chooses the MAC address."""
+    source_mac, frames = mac(world, "A.red1"), {}
+    for receiver in (mac(world, "A.plain1"), mac(world, "B.plain2"), BROADCAST_MAC):
+        for source in (ELSEWHERE, "0.0.0.0", "169.254.7.7"):
+            frames[f"{source} at {receiver}"] = ethernet(source_mac, receiver, IPV4, packet(source, "10.2.1.255"))
+            question = arp_request(source, source_mac, "10.2.1.77")
+            frames[f"{source} asks at {receiver}"] = ethernet(source_mac, receiver, ARP, question)
+        for source in ("2001:db8::1", "fe80::1"):
+            frames[f"{source} at {receiver}"] = ethernet(source_mac, receiver, IPV6, packet(source, "fd00:1::77"))
+    received = receivers_of(world, "A.red1", frames)
+    assert received[f"0.0.0.0 asks at {BROADCAST_MAC}"] >= {"B.red2", "A.both"}
+    assert [name for name, receivers in received.items() if receivers & {"A.plain1", "B.plain2"}] == []
+
+
 def test_manual_route_or_address_does_not_reach_another_subnet(world: World) -> None:
     """The attacker is root in a container, and has `CAP_NET_ADMIN`."""
     with world.route("A.red1", "10.2.2.0/24", "dev", "ethwe"):
