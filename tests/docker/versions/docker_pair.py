@@ -77,9 +77,9 @@ def reboot(pair: Pair, index: int) -> None:
     host.start_docker()
 
 
-def remove_containers(pair: Pair) -> None:
+def remove_containers(hosts: Sequence[DockerHost]) -> None:
     """Remove all containers, and the networks that tests have created."""
-    for host in pair:
+    for host in hosts:
         host.try_run("docker", "rm", "-fv", *host("docker", "ps", "-aq").split())
         networks = host("docker", "network", "ls", "--filter=type=custom", "--format={{.Name}}").split()
         host.try_run(
