@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import statistics
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from bench.docker_dns import WEAVE, Host, docker_host
@@ -24,6 +26,8 @@ ADDRESSES = ("198.18.9.1", "198.18.9.2")
 STARTS, STREAMS = sized((30, 5), smallest=(1, 1))
 FEW, MANY = sized((10, 100), smallest=(2, 3))
 NAMED, FLAT = "network0", "weave"
+PARALLEL_REQUESTS = 8
+"""Docker mostly waits for the kernel while it starts or removes a container."""
 
 
 def named_networks_figures() -> dict[str, float]:
@@ -51,18 +55,20 @@ def named_networks_line(figures: dict[str, float]) -> str:
 
 
 @contextmanager
-def linked_hosts() -> Iterator[tuple[Host, Host]]:
+def linked_hosts(weave: str = WEAVE) -> Iterator[tuple[Host, Host]]:
     """Run two connected hosts that both have the network `NAMED`."""
     with docker_host() as one, docker_host() as two:
         sh(*f"ip link add eth0 netns {one.pid} type veth peer name eth0 netns {two.pid}".split())
         for index, host in enumerate((one, two)):
             host.run("sh", "-ec", f"ip addr add {ADDRESSES[index]}/30 dev eth0; ip link set eth0 up").check_returncode()
             name = f"--name=7e:00:00:00:00:0{index + 1}"
-            host.run(WEAVE, "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index]).check_returncode()
+            host.run(weave, "launch", name, "--ipalloc-init=consensus=2", ADDRESSES[1 - index]).check_returncode()
             _create_network(host, NAMED)
         yield one, two
         for host in (one, two):
-            host.run("sh", "-c", "docker ps -q | xargs -r docker rm -f").check_returncode()
+            paths = [f"/containers/{container['Id']}?force=1" for container in host.docker("GET", "/containers/json")]
+            with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
+                list(pool.map(partial(host.docker, "DELETE"), paths))
 
 
 def _create_network(host: Host, name: str, *, is_internal: bool = False) -> None:
@@ -70,15 +76,23 @@ def _create_network(host: Host, name: str, *, is_internal: bool = False) -> None
     host.docker("POST", "/networks/create", body)
 
 
-def _create(host: Host, network: str) -> str:
+def _create(host: Host, network: str, ports: Mapping[str, object] = {}, labels: Mapping[str, str] = {}) -> str:
     """Create an idle container; return its path in the API."""
-    body = {"Image": IMAGE, "Cmd": ["/busybox", "sleep", "100000"], "HostConfig": {"NetworkMode": network}}
+    body = {
+        "Image": IMAGE,
+        "Cmd": ["/busybox", "sleep", "100000"],
+        "Labels": labels,
+        "ExposedPorts": {port: {} for port in ports},
+        "HostConfig": {"NetworkMode": network, "PortBindings": ports},
+    }
     return f"/containers/{host.docker('POST', '/containers/create', body)['Id']}"
 
 
-def start_container(host: Host, network: str) -> tuple[str, str]:
-    """Start a container; return the path of its network namespace, and its address."""
-    container = _create(host, network)
+def start_container(
+    host: Host, network: str, *, ports: Mapping[str, object] = {}, labels: Mapping[str, str] = {}
+) -> tuple[str, str]:
+    """Start a container; return the path of its network namespace, and its address. `ports` are `PortBindings`."""
+    container = _create(host, network, ports, labels)
     host.docker("POST", f"{container}/start")
     settings = host.docker("GET", f"{container}/json")["NetworkSettings"]
     netns = f"/proc/{host.pid}/root{settings['SandboxKey'].removeprefix('/var')}"
