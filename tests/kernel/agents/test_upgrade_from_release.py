@@ -17,12 +17,13 @@ from core.events import AttachRequested, OpsDone
 from core.formats.recording import Recording
 from core.version import VERSION
 from datapath.netns import run_in
+from tests.kernel.agents.spoofed_frames import BROADCAST_MAC, EXPERIMENTAL, ethernet, send_and_capture
 from tests.kernel.packets_each_ms import Pings
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import PREVIOUS, released_weave
 from tests.support.timeouts import SLOW_TIMEOUT_S
-from tests.support.waiting import eventually
+from tests.support.waiting import eventually, eventually_equal
 
 pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnur{os.getpid()}"
@@ -158,6 +159,27 @@ def test_a_rolling_upgrade_loses_nothing(lab: Lab, old_weave: str, tmp_path: Pat
     for host in "AB":
         expected = ["adapters.agent", "adapters.dns_server", "datapath.sleeve"]
         eventually(lambda host=host, expected=expected: helper_modules(host) == expected, "no old process remains")
+
+
+def test_non_ip_frames_keep_reaching_their_own_subnet_through_an_upgrade_and_back(
+    lab: Lab, old_weave: str, tmp_path: Path
+) -> None:
+    start_network(lab, old_weave, "fastdp", tmp_path)
+    sender, stranger, member = (str(lab.namespace(*name.split(".")).path) for name in ("A.denied", "A.a", "B.b"))
+    mac = "02:00:00:00:00:01"
+    run(lab, "A", old_weave, "attach", "10.2.1.1/24", "--mac", mac, sender)
+    run(lab, "B", old_weave, "attach", "10.2.1.2/24", member)
+
+    def receivers() -> set[str]:
+        frame = ethernet(mac, BROADCAST_MAC, EXPERIMENTAL, b"")
+        return set(send_and_capture(sender, [frame], (stranger, member))[0])
+
+    for host in "AB":
+        upgrade(lab, host, "fastdp", tmp_path)
+        eventually_equal(receivers, {member})
+    for host in "BA":
+        downgrade(lab, host, old_weave, tmp_path)
+        eventually(lambda: member in receivers())
 
 
 def test_small_hosts_with_a_policy_keep_their_connections_through_an_upgrade_and_back(
