@@ -1,8 +1,7 @@
-"""Models how one host's eBPF programs filter frames: subnet isolation, anti-spoofing and network policy.
+"""Models how one host's eBPF programs filter IP packets: subnet isolation, anti-spoofing and network policy.
 
 `packets` calls these functions where `datapath/bpf/subnets.h` and `policy.h` call those of the same names. Every
-packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, the host's stack,
-and what policies do to non-IP frames.
+packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, and the host's stack.
 """
 
 from __future__ import annotations
@@ -65,7 +64,10 @@ class PacketFilter:
         return _is_in(packet.target, receiver.subnets) or (receiver.is_open and not _is_in(packet.target, self.subnets))
 
     def shares_subnet_with_sender(self, receiver: Membership, source_mac: str) -> bool:
-        """Return whether subnet isolation lets a container receive a non-IP or VLAN-tagged frame."""
+        """Return whether subnet isolation lets a container receive a non-IP or VLAN-tagged frame.
+
+        That a policy drops such frames too is not modelled.
+        """
         if not receiver.subnets:
             return True
         subnets = [subnet for mac, subnet in self.mac_subnets if mac == source_mac]
