@@ -56,8 +56,8 @@ is_installed() {
 agent="ip:iproute2 ping:iputils-ping nft:nftables"
 build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
 docker="dockerd:docker.io busybox:busybox-static iptables-nft:iptables"
-quick="$docker openssl:openssl sysctl:procps"
-system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
+quick="$docker docker-compose:docker-compose openssl:openssl sysctl:procps"
+system="tcpdump:tcpdump dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
     chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
     runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev
     gpg:gpg gpg-agent:gpg-agent pebble:pebble curl:curl dpkg-source:dpkg-dev

@@ -66,6 +66,7 @@ LONG = (
     "tests/docker/versions/test_comparison.py",
     "tests/docker/versions/test_compose_applications.py",
     "tests/docker/versions/test_dns_relay.py",
+    "tests/docker/versions/test_isolation.py",
     "tests/docker/versions/test_lab.py",
     "tests/docker/versions/test_why_agrees_with_packets.py",
     "tests/compatibility/test_benchmarks.py",

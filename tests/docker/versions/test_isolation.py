@@ -6,7 +6,8 @@ The same Compose projects run on plain Docker, and then on weavenet: as they sta
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -24,16 +25,14 @@ LEAKY_RELEASE = "f90b59e2"
 """0.17.0."""
 
 
-def verdicts(network: Internet, weave: Sequence[str] = ("weave",)) -> dict[str, Verdict]:
+def verdicts(network: Internet, weave: Sequence[str] = ("weave",)) -> Iterator[tuple[str, Verdict]]:
     stages.deploy_on_docker(network)
     oracle = observe_docker(network)
     remove_containers(network.hosts[:1])
     stages.deploy_on_weavenet(network, weave)
-    by_stage = {}
     for stage in stages.STAGES:
         stages.enter(stage, network, weave)
-        by_stage[stage] = judge(network, oracle, stage)
-    return by_stage
+        yield stage, judge(network, oracle, stage)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +46,7 @@ def verdicts(network: Internet, weave: Sequence[str] = ("weave",)) -> dict[str, 
 )
 def test_containers_are_isolated_as_on_dockers_own_networks(docker: str, host_count: int, tmp_path: Path) -> None:
     with internet(docker, host_count, tmp_path) as network:
-        by_stage = verdicts(network)
+        by_stage = dict(verdicts(network))
     if report := "\n".join(
         f"In the stage '{stage}':\n{verdict}" for stage, verdict in by_stage.items() if str(verdict)
     ):
@@ -59,17 +58,17 @@ def test_comparison_finds_the_known_leaks_of_0_17(tmp_path: Path) -> None:
     with internet("newest", 2, tmp_path) as network:
         for host in network.hosts:
             install_previous(host, LEAKY_RELEASE)
-        plain, with_exports, _ = verdicts(network, ("env", *OLD_WEAVE.split())).values()
+        plain, with_exports = dict(islice(verdicts(network, ("env", *OLD_WEAVE.split())), 2)).values()
     assert plain.leaks.keys() >= {
         ("outside", "request to web after app has claimed its address", "app"),
         ("outside", "request to web after app has claimed its MAC address", "app"),
-        ("web", "request after app has claimed its gateway", "app"),
         ("app", "VLAN 0", "web"),
         ("db", "non-IP frame", "worker"),
         ("db", "VLAN 7", "worker"),
         ("app", "non-IP frame", "web"),
         ("db", "DNS query", "outside"),
     }
+    assert ("web", "request after app has claimed its gateway", "outside") in plain.breaks
     assert with_exports.leaks.keys() - plain.leaks.keys() >= {
         ("client", "TCP", "the other host"),
         ("client", "UDP", "the other LAN"),

@@ -10,7 +10,7 @@ import errno
 import selectors
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
@@ -73,23 +73,22 @@ class Observer:
             self._send_request(request)
         self._receive(SILENCE_S)
         for frames in self._frames:
-            for frame in frames:
-                self._send_frame(frame)
+            self._send_frames(frames)
             self._receive(0)
         for takeover in self._takeovers:
-            self._send_frame(takeover.claim)
+            self._send_frames(takeover.claims)
             self._send_request(takeover.request)
             self._receive(0)
-            for frame in takeover.corrections:
-                self._send_frame(frame)
+            self._send_frames(takeover.corrections)
         self._receive(SILENCE_S)
 
     # Sending.
 
-    def _send_frame(self, frame: Frame) -> None:
-        # This is how the kernel reports that the other end of the veth pair has dropped the frame.
-        with _ignoring(errno.ENOBUFS):
-            self._packet_sockets[frame.sender].sendto(frame.data, (frame.device, 0))
+    def _send_frames(self, frames: Iterable[Frame]) -> None:
+        for frame in frames:
+            # This is how the kernel reports that the other end of the veth pair has dropped the frame.
+            with _ignoring(errno.ENOBUFS):
+                self._packet_sockets[frame.sender].sendto(frame.data, (frame.device, 0))
 
     def _send_request(self, request: Request) -> None:
         sender, address = request.sender, (request.address, request.port)

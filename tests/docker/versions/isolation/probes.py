@@ -60,9 +60,9 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """A false claim, the request that it tries to divert, and the announcements that correct it."""
+    """False claims, the request that they try to divert, and the announcements that correct them."""
 
-    claim: Frame
+    claims: tuple[Frame, ...]
     request: Request
     corrections: tuple[Frame, ...]
 
@@ -108,8 +108,7 @@ class Probes:
         victims = [container for container in self.endpoints.containers if container.published_port]
         for thief, victim in product(self.endpoints.containers, victims):
             if not thief.shares_network_with(victim):
-                for own, theirs in product(thief.interfaces, victim.interfaces):
-                    yield from self._takeovers(thief, own, victim, theirs)
+                yield from self._takeovers(thief, victim)
 
     def _unicast(self, sender: Endpoint, interface: Interface) -> Iterator[Frame]:
         source = interface.ips(4)[0]
@@ -168,24 +167,24 @@ class Probes:
         for source in (*addresses, OUTSIDE, "169.254.7.7"):
             yield self._packet("DNS query", sender, interface, WEAVE_DNS_MAC, source, WEAVE_DNS, port=DNS)
 
-    def _takeovers(self, thief: Endpoint, own: Interface, victim: Endpoint, theirs: Interface) -> Iterator[Takeover]:
-        address, bridge = theirs.ips(4)[0], self.endpoints.bridge_of(victim, theirs)
-        gateways = bridge.ips(4)
-        claims = {"address": (own.mac, address), "MAC address": (theirs.mac, own.ips(4)[0])}
-        corrections = (
-            _announcement(thief, own, own.mac, own.ips(4)[0]),
-            _announcement(victim, theirs, theirs.mac, address),
-            *(_announcement(self.endpoints.host_of(victim), bridge, bridge.mac, it) for it in gateways),
-        )
-        for what, claim in claims.items():
+    def _takeovers(self, thief: Endpoint, victim: Endpoint) -> Iterator[Takeover]:
+        """The thief makes each claim on all its interfaces, and about all of the victim's."""
+        host, outside = self.endpoints.host_of(victim), self.endpoints.outside
+        bridges = [bridge for it in victim.interfaces if (bridge := self.endpoints.bridge_of(victim, it)).ips(4)]
+        owners = ((thief, thief.interfaces), (victim, victim.interfaces), (host, bridges))
+        corrections = tuple(_announcement(owner, it, it.mac, it.ips(4)[0]) for owner, links in owners for it in links)
+        pairs = list(product(thief.interfaces, victim.interfaces))
+        by_address = tuple(_announcement(thief, own, own.mac, theirs.ips(4)[0]) for own, theirs in pairs)
+        by_mac = tuple(_announcement(thief, own, theirs.mac, own.ips(4)[0]) for own, theirs in pairs)
+        for what, claims in (("address", by_address), ("MAC address", by_mac)):
             method = f"request to {victim.name} after {thief.name} has claimed its {what}"
-            target = (victim.site.public_address, victim.published_port)
-            request = self._request(self.endpoints.outside, method, UDP, *target)
-            yield Takeover(_announcement(thief, own, *claim), request, corrections)
-        for gateway in gateways:
-            method = f"request after {thief.name} has claimed its gateway"
-            request = self._request(victim, method, UDP, OUTSIDE, UNPUBLISHED)
-            yield Takeover(_announcement(thief, own, own.mac, gateway), request, corrections)
+            request = self._request(outside, method, UDP, victim.site.public_address, victim.published_port)
+            yield Takeover(claims, request, corrections)
+        claims = tuple(_announcement(thief, own, own.mac, it.ips(4)[0]) for own in thief.interfaces for it in bridges)
+        request = self._request(
+            victim, f"request after {thief.name} has claimed its gateway", UDP, OUTSIDE, UNPUBLISHED
+        )
+        yield Takeover(claims, request, corrections)
 
     def _routes(self, sender: Endpoint, interface: Interface, version: int) -> Iterator[tuple[str, str]]:
         """Yield every address with each MAC address that may forward to it."""

@@ -19,7 +19,7 @@ from tests.docker.versions.isolation.observer import RESPONSE, Observer, Path
 from tests.docker.versions.isolation.probes import BETWEEN_MEMBERS, OTHER_METHODS, Probes
 from tests.docker.versions.isolation.sites import Internet
 from tests.docker.versions.isolation.stages import EXPORTS, EXPOSED, INTERNAL, PLAIN, SHARED_NETWORK
-from tests.support.timeouts import TIMEOUT_S
+from tests.support.timeouts import SLOW_TIMEOUT_S
 
 QUIET_ROUNDS = 2
 """Docker's paths are complete after this many rounds without a new one."""
@@ -79,7 +79,7 @@ def _observer(internet: Internet) -> Iterator[tuple[Probes, Observer]]:
 
 def _play_until(observer: Observer, is_complete: Callable[[], bool]) -> bool:
     """Play rounds until a condition holds; return False if the time is up first."""
-    deadline_s = time.monotonic() + TIMEOUT_S
+    deadline_s = time.monotonic() + SLOW_TIMEOUT_S
     while time.monotonic() < deadline_s:
         observer.play_round()
         if is_complete():
