@@ -18,7 +18,7 @@ from tests.docker.versions.isolation.endpoints import current_endpoints
 from tests.docker.versions.isolation.observer import RESPONSE, Observer, Path
 from tests.docker.versions.isolation.probes import BETWEEN_MEMBERS, OTHER_METHODS, Probes
 from tests.docker.versions.isolation.sites import Internet
-from tests.docker.versions.isolation.stages import EXPORTS, EXPOSED, INTERNAL, PLAIN, SHARED_NETWORK
+from tests.docker.versions.isolation.stages import EXPORTS, EXPOSED, INTERNAL, ON_LOCAL_BRIDGE, PLAIN, SHARED_NETWORK
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 QUIET_ROUNDS = 2
@@ -108,10 +108,14 @@ def _is_intended(path: Path, probes: Probes) -> bool:
 def _is_accepted(path: Path, probes: Probes, stage: str) -> bool:
     """Return whether weavenet may open a path that Docker closes."""
     # Docker drops multicast within an internal network.
-    if _is_between_members(path, probes):
-        return True
-    # `weave expose` is meant to open the host, and its LAN, to the containers on `weave`.
-    return stage == EXPOSED and path.sender in SHARED_NETWORK and path.receiver in ("the other host", "the other LAN")
+    return _is_between_members(path, probes) or (stage == EXPOSED and _is_routed_by_exposed_host(path))
+
+
+def _is_routed_by_exposed_host(path: Path) -> bool:
+    """`weave expose` makes a host the gateway between `weave` and its own networks, user-defined bridges included."""
+    if path.sender == ON_LOCAL_BRIDGE:
+        return path.receiver in SHARED_NETWORK or path.method.endswith(" on tools_shared")
+    return path.sender in SHARED_NETWORK and path.receiver in ("the other host", "the other LAN")
 
 
 def _is_between_members(path: Path, probes: Probes) -> bool:
