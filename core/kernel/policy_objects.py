@@ -27,15 +27,15 @@ NO_SET = SetId(0)
 """No policy selects the container in this direction."""
 ANY_CLASS = ClassId(0)
 """In a rule: every class that has no rule of its own. For an address: no policy mentions it."""
-PUBLISHED_PORTS, EXPORTED_PORTS = ClassId(1), ClassId(2)
+PUBLISHED_PORTS, EXPORTED_PORTS = ClassId(0xFFFF_FFFF), ClassId(0xFFFF_FFFE)
 """No address has these classes. In an ingress set, their rules list the container's UDP ports that Docker publishes,
 and those to which an export forwards. Such a port never opens a flow to a peer that the set denies, or the datagrams of
 a banned client would pass as replies to those of its server."""
-HOST_RESOLVERS = ClassId(3)
+HOST_RESOLVERS = ClassId(0xFFFF_FFFD)
 """Nor has any address this class. An egress set has a rule for it if it allows some external address, and queries to
 the host's DNS servers then need no other rule."""
-RESERVED_IDS = 16
-"""No set or class of addresses has a lower ID."""
+RESERVED_IDS = 0xFFFF_FFF0
+"""All sets, and all classes of addresses, have lower IDs."""
 ANY_PROTOCOL = 0
 """Every IP protocol, also those without ports, such as ICMP."""
 PORT_BITS = 16

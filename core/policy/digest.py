@@ -44,7 +44,7 @@ class Numbers:
         if known is not None:
             return known
         number = digest(content, 4)
-        while number < RESERVED_IDS or number in self._contents:
+        while number >= RESERVED_IDS or number in self._contents:
             number = digest((number, content), 4)
         self._contents[number], self._numbers[content] = content, number
         return number
