@@ -1,8 +1,10 @@
 #!/bin/sh
-# Compile the data path's programs. Usage: build.sh OUTPUT (default: the object in this directory, as shipped)
+# Compile the data path's programs. Usage: build.sh DIRECTORY (default: this one, which has the objects as shipped)
 set -eu
 cd "$(dirname "$0")"
-output=${1:-weave.bpf.o}
 triplet=$(uname -m)-linux-gnu
-clang -O2 -Wall -Werror -target bpf -mcpu=v2 -fno-ident -I"/usr/include/$triplet" -c weave.bpf.c -o "$output"
-llvm-strip -g "$output"
+for source in *.bpf.c; do
+    output=${1:-.}/${source%.c}.o
+    clang -O2 -Wall -Werror -target bpf -mcpu=v2 -fno-ident -I"/usr/include/$triplet" -c "$source" -o "$output"
+    llvm-strip -g "$output"
+done

@@ -46,16 +46,16 @@ def has_container_programs(ifindex: int, programs: Mapping[str, int]) -> bool:
     return all(runs(ifindex, parent, name, programs[name]) for parent, name in CONTAINER_PROGRAMS)
 
 
-def runs(ifindex: int, parent: int, name: str, prog_fd: int) -> bool:
+def runs(ifindex: int, parent: int, name: str, prog_fd: int, *, prefix: str = NAME_PREFIX) -> bool:
     """Return whether a hook runs exactly this program with the same maps. Raises: OSError."""
-    current = attached(ifindex, parent)
+    current = attached(ifindex, parent, prefix=prefix)
     return current is not None and _is_same(current, name, prog_fd)
 
 
-def attached(ifindex: int, parent: int) -> Filter | None:
-    """Return our program on a hook; None when there is none. Raises: OSError."""
+def attached(ifindex: int, parent: int, *, prefix: str = NAME_PREFIX) -> Filter | None:
+    """Return our program on a hook, among the filters whose names have a prefix; None when there is none. Raises: OSError."""
     messages = _filters(ifindex, parent)
-    ours = [item for item in (_ours(body[TCMSG.size :]) for body in messages) if item is not None]
+    ours = [item for item in (_ours(body[TCMSG.size :], prefix) for body in messages) if item is not None]
     return ours[-1] if ours else None
 
 
@@ -125,12 +125,12 @@ def _is_same(current: Filter, name: str, prog_fd: int) -> bool:
         os.close(fd)
 
 
-def _ours(data: bytes) -> Filter | None:
+def _ours(data: bytes, prefix: str = NAME_PREFIX) -> Filter | None:
     options = attributes(data).get(TCA_OPTIONS)
     if options is None:
         return None
     values = attributes(options)
     name = values.get(TCA_BPF_NAME, b"").split(b"\0")[0].decode(errors="replace")
-    if not name.startswith(NAME_PREFIX) or TCA_BPF_ID not in values:
+    if not name.startswith(prefix) or TCA_BPF_ID not in values:
         return None
-    return Filter(name.removeprefix(NAME_PREFIX), int(struct.unpack("<I", values[TCA_BPF_ID])[0]))
+    return Filter(name.removeprefix(prefix), int(struct.unpack("<I", values[TCA_BPF_ID])[0]))

@@ -10,10 +10,11 @@ import contextlib
 import errno
 import ipaddress
 import socket
+import struct
 
-from pyroute2.netlink import NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST
-from pyroute2.netlink.rtnl import RTM_NEWRULE, RTM_SETLINK, rt_proto
-from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_STICKY, NUD_NOARP
+from pyroute2.netlink import NLM_F_ACK, NLM_F_CREATE, NLM_F_REPLACE, NLM_F_REQUEST
+from pyroute2.netlink.rtnl import RTM_NEWNEIGH, RTM_NEWRULE, RTM_SETLINK, rt_proto
+from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_STICKY, NUD_NOARP, NUD_STALE
 
 from datapath.netlink import client, iproute
 from datapath.netlink.interfaces import IFINFOMSG, IFLA_IFALIAS
@@ -22,6 +23,8 @@ RTPROT_STATIC: int = rt_proto["static"]
 RTPROT_WEAVE = 87
 """The routing protocol number that identifies our routes in containers. It is unassigned in iproute2's `rt_protos`."""
 IN6_ADDR_GEN_MODE_NONE = 1
+NDMSG, NDA_DST, NDA_LLADDR = struct.Struct("=B3xiH2x"), 1, 2
+"""`struct ndmsg` with family, index and state, and its attributes. Source: linux/neighbour.h."""
 ALIAS_SIZE_MAX = 254
 """The kernel's limit in bytes, minus the terminating zero that is sent with an alias."""
 
@@ -87,6 +90,21 @@ def set_fdb_entry(index: int, mac: str) -> None:
     it."""
     flags = NTF_MASTER | NTF_STICKY
     iproute.run(lambda ip: ip.fdb("replace", ifindex=index, lladdr=mac, state=NUD_NOARP, flags=flags))
+
+
+def remove_fdb_entry(index: int, mac: str) -> None:
+    """Remove the entry of a MAC address from a bridge port, if it is there."""
+    with contextlib.suppress(FileNotFoundError):
+        iproute.run(lambda ip: ip.fdb("del", ifindex=index, lladdr=mac, state=NUD_NOARP, flags=NTF_MASTER))
+
+
+def correct_neighbour(index: int, address: str, mac: str) -> None:
+    """Replace the MAC address in a link's neighbour entry for an IP address, if there is such an entry."""
+    ip = ipaddress.ip_address(address)
+    head = NDMSG.pack(socket.AF_INET if ip.version == 4 else socket.AF_INET6, index, NUD_STALE)
+    values = client.attribute(NDA_DST, ip.packed) + client.attribute(NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
+    with contextlib.suppress(FileNotFoundError):
+        client.do(socket.NETLINK_ROUTE, RTM_NEWNEIGH, NLM_F_REPLACE, head + values)
 
 
 def add_address(index: int, cidr: str, flags: int = 0, label: str = "") -> None:

@@ -32,7 +32,7 @@ RTEXT_FILTER_SKIP_STATS = 1 << 3
 """Source: linux/if_link.h, linux/rtnetlink.h."""
 IFADDRMSG = struct.Struct("=BBBBI")
 """`struct ifaddrmsg`: family, prefix length, flags, scope, index."""
-IFA_ADDRESS, IFA_LOCAL, IFA_LABEL, IFA_FLAGS = 1, 2, 3, 8
+IFA_ADDRESS, IFA_LOCAL, IFA_LABEL, IFA_FLAGS, IFA_TARGET_NETNSID = 1, 2, 3, 8, 10
 RTMSG = struct.Struct("=BB2xBBxB4x")
 """`struct rtmsg`: family, prefix length, table, protocol, type. In a rule's header, the last one is the action."""
 RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE, RTA_MARK = 1, 4, 5, 7, 15, 16
@@ -229,6 +229,13 @@ def addresses(index: int = 0) -> tuple[IpAddress, ...]:
     request = IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, index)
     bodies = _dump(RTM_GETADDR, request, lambda body: body[0] in IP_FAMILIES, index)
     return tuple(dict.fromkeys(address for address in map(_parse_address, bodies) if index in (0, address.index)))
+
+
+def peer_addresses(link: Interface) -> tuple[IpAddress, ...]:
+    """Return the IP addresses at the other end of a veth pair, which is in another namespace. Raises: OSError."""
+    netns = attribute(IFA_TARGET_NETNSID, struct.pack("=i", link.peer_netns_id))
+    request = IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, link.peer) + netns
+    return tuple(map(_parse_address, _dump(RTM_GETADDR, request, lambda body: body[0] in IP_FAMILIES, link.peer)))
 
 
 def global_addresses() -> tuple[IpAddress, ...]:

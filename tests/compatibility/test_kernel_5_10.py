@@ -12,9 +12,8 @@ from typing import Any
 
 import pytest
 
-from datapath.bpf import elf
 from tests.kernel.bpf.scripted_client import CLASHES
-from tests.kernel.bpf.verifier_steps import BUDGET
+from tests.kernel.bpf.verifier_steps import BUDGET, program_names
 from tests.support import debian_root, guest
 from tests.support.download_cache import UnavailableError
 
@@ -40,7 +39,7 @@ def results(tmp_path_factory: pytest.TempPathFactory) -> Results:
 
 def test_every_ebpf_program_loads_on_kernel_5_10(results: Results) -> None:
     assert results["kernel"].startswith("5.10.")
-    assert list(results["programs"]) == [spec.name for spec in elf.read().programs]
+    assert list(results["programs"]) == program_names()
 
 
 def test_every_ebpf_program_leaves_the_verifier_a_margin(results: Results) -> None:

@@ -8,9 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from datapath.bpf import elf
 from tests.kernel.bpf import verifier_steps_in_guest
-from tests.kernel.bpf.verifier_steps import BUDGET
+from tests.kernel.bpf.verifier_steps import BUDGET, program_names
 from tests.support import debian_root, guest
 from tests.support.download_cache import UnavailableError
 from tests.support.feature_probes import kernel_version
@@ -31,5 +30,5 @@ def test_every_ebpf_program_leaves_the_verifier_a_margin(tmp_path: Path) -> None
     print(guest.run(Path(verifier_steps_in_guest.__file__), tmp_path, linux=linux))
     results = json.loads((tmp_path / "seen.json").read_text())
     assert kernel_version(results["kernel"]) >= (6, 18)
-    assert list(results["programs"]) == [spec.name for spec in elf.read().programs]
+    assert list(results["programs"]) == program_names()
     assert {name: steps for name, steps in results["programs"].items() if steps >= BUDGET} == {}

@@ -62,6 +62,7 @@ from datapath.firewall import dns_relay
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.gateway_bridge import set_rules
 from datapath.firewall.published_ports import PortsTable
+from datapath.gateway_guard import GatewayGuard
 from datapath.port_hold import PortHold
 
 
@@ -103,7 +104,7 @@ def user_facing_parts(
         Alarm(Problem.FIREWALL, ports.alarm),
         *more,
         DockerContainers(
-            settings, replica, report=report, log=write_log, setup=NamespaceSetup(relays, set_rules, hold)
+            settings, replica, report=report, log=write_log, setup=NamespaceSetup(relays, set_rules, hold, GatewayGuard)
         ),
         discovery(settings, report, write_log),
     ]

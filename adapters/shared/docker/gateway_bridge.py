@@ -18,6 +18,7 @@ HOST_BINDING = "com.docker.network.bridge.host_binding_ipv4"
 MTU = "com.docker.network.driver.mtu"
 IPV4, IPV6 = "com.docker.network.enable_ipv4", "com.docker.network.enable_ipv6"
 MASQUERADE = "com.docker.network.bridge.enable_ip_masquerade"
+DEVICE = "com.docker.network.bridge.name"
 ICC = "com.docker.network.bridge.enable_icc"
 BUILT_IN = {
     HOST_BINDING: "0.0.0.0",
@@ -37,7 +38,7 @@ EFFECTS = {
     IPV6: "containers on weavenet's networks reach no IPv6 site, and do not see the addresses of IPv6 clients",
     MASQUERADE: "external traffic from weavenet's networks is masqueraded",
 }
-FIXED = {"com.docker.network.bridge.name": GATEWAY_NETWORK, ICC: "false"}
+FIXED = {DEVICE: GATEWAY_NETWORK, ICC: "false"}
 """The options that no default may change. All projects share the bridge, so only `enable_icc=false` isolates them."""
 CREATE = ("network", "create", *(f"--opt={key}={value}" for key, value in FIXED.items()), GATEWAY_NETWORK)
 """The arguments of `docker` that create the bridge. The daemon adds its defaults."""
@@ -75,6 +76,20 @@ def options_of(network: Json) -> dict[str, str]:
     if network.get("EnableIPv4") is False and not network.get("ConfigOnly"):
         options[IPV4] = "false"
     return options
+
+
+def device_of(bridge: Json) -> str:
+    """Return the name of the bridge's device, or the one that Docker will give it if `bridge` is empty."""
+    return (options_of(bridge).get(DEVICE) or f"br-{str(bridge.get('Id'))[:12]}") if bridge else GATEWAY_NETWORK
+
+
+def holder_of(bridge: Json, mac: str, addresses: Sequence[str]) -> str:
+    """Return the ID of the container to which Docker has assigned all of these addresses; empty if there is none."""
+    for container, member in (bridge.get("Containers") or {}).items():
+        assigned = [str(member.get(key)).partition("/")[0] for key in ("MacAddress", "IPv4Address", "IPv6Address")]
+        if all(address in assigned for address in (mac, *addresses)):
+            return str(container)
+    return ""
 
 
 def is_replaceable(bridge: Json, *, is_in_swarm: bool) -> bool:

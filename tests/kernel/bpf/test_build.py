@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from datapath.bpf import elf
+from datapath.bpf import elf, gateway_programs
 from tests.kernel.bpf.verifier_steps import BUDGET, verifier_steps
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -18,9 +18,9 @@ BUILD = Path(elf.__file__).parent / "build.sh"
 
 @pytest.mark.skipif(shutil.which("clang") is None, reason="clang is not installed: the object is not compared")
 def test_ebpf_object_matches_a_fresh_build_of_the_source(tmp_path: Path) -> None:
-    fresh = tmp_path / "fresh.o"
-    subprocess.run([str(BUILD), str(fresh)], check=True)
-    assert elf.read(fresh) == elf.read()
+    subprocess.run([str(BUILD), str(tmp_path)], check=True)
+    assert elf.read(tmp_path / elf.OBJECT.name) == elf.read()
+    assert gateway_programs.read_object(tmp_path / gateway_programs.OBJECT.name) == gateway_programs.read_object()
 
 
 @NEEDS_PRIVILEGES

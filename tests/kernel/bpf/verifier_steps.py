@@ -9,6 +9,7 @@ import re
 import struct
 
 from datapath.bpf import elf, syscall
+from datapath.bpf.gateway_programs import GatewayPrograms, read_object
 from datapath.bpf.programs import Programs
 
 LIMIT = 1_000_000
@@ -20,8 +21,15 @@ LOG_STATISTICS, LOG_SIZE = 4, 4_096
 
 def verifier_steps() -> dict[str, int]:
     """Load every program, and return the count by its name."""
-    with contextlib.closing(Programs(None)) as programs:
-        return {spec.name: _steps_of(programs.linked(spec)) for spec in elf.read().programs}
+    with contextlib.closing(Programs(None)) as overlay, contextlib.closing(GatewayPrograms()) as gateway:
+        linked = {spec.name: overlay.linked(spec) for spec in elf.read().programs}
+        linked |= {spec.name: gateway.linked(spec) for spec in read_object().programs}
+        return {name: _steps_of(instructions) for name, instructions in linked.items()}
+
+
+def program_names() -> list[str]:
+    """Return the programs of all object files, in the order of `verifier_steps`."""
+    return [spec.name for source in (elf.read(), read_object()) for spec in source.programs]
 
 
 def _steps_of(instructions: bytes) -> int:

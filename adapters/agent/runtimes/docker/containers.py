@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
 from adapters.agent.runtimes.docker.declaration_files import DeclarationWatch
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules, SetRules
+from adapters.agent.runtimes.docker.gateway_watch import GatewayWatch, Guard
 from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
 from adapters.shared.container_ids import DOCKER_ID
@@ -47,6 +48,7 @@ class NamespaceSetup:
     """None if DNS is disabled."""
     set_gateway_rules: SetRules
     hold: StartHold
+    open_gateway_guard: Callable[[], Guard]
 
 
 class DockerContainers(AgentPart):
@@ -62,7 +64,9 @@ class DockerContainers(AgentPart):
         self._relays = setup.relays
         self._set_gateway_rules = setup.set_gateway_rules
         self._hold = setup.hold
+        self._open_gateway_guard = setup.open_gateway_guard
         self._watcher: ContainerWatcher | None = None
+        self._gateway: GatewayWatch | None = None
 
     def routes(self) -> Iterable[Route]:
         """Return the plugin's route, and that of the claims to data."""
@@ -70,8 +74,10 @@ class DockerContainers(AgentPart):
         yield Route("GET", "/projects/data", self._show_claims, Audience.READERS)
 
     def problems(self) -> Iterable[ReportedProblem]:
-        """Return the watcher's problems, and those of the hold."""
-        return () if self._watcher is None else (*self._watcher.problems(), *self._hold.problems())
+        """Return the watcher's problems, and those of the hold and the gateway bridge."""
+        if self._watcher is None or self._gateway is None:
+            return ()
+        return (*self._watcher.problems(), *self._hold.problems(), *self._gateway.problems())
 
     async def start(self) -> None:
         """Create the watcher. Raises: StartError."""
@@ -97,16 +103,20 @@ class DockerContainers(AgentPart):
         rules = GatewayRules(docker, self._set_gateway_rules, self._log)
         self._watcher = ContainerWatcher(docker, describer, self._report, self._log, gateway_rules=rules)
         self._watcher.on_connected = self._hold.connected
+        self._gateway = GatewayWatch(docker, self._open_gateway_guard, self._log)
+        self._watcher.on_networks_changed = self._gateway.networks_changed
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        if self._watcher is not None:
+        if self._watcher is not None and self._gateway is not None:
             watch = DeclarationWatch(self._report, self._watcher.storage, self._replica.facts)
             await asyncio.gather(
                 self._watcher.run(),
                 keep_running("reading placed projects", watch.run),
                 keep_running("maintaining the containers' gateway rules", self._watcher.gateway_rules.run),
                 keep_running("releasing the ports of starting containers", self._hold.run),
+                keep_running("guarding Docker's gateway bridge", self._gateway.follow_kernel),
+                keep_running("reading Docker's gateway network", self._gateway.follow_docker),
             )
 
     async def close(self, *, is_final: bool = False) -> None:

@@ -18,7 +18,7 @@ from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.networks import Join, Network, network_of
 from adapters.shared.docker.stored_containers import stored_container, stored_containers
-from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT
+from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT, GATEWAY_NETWORK
 from core.events import (
     ContainerInspected,
     ContainerMissing,
@@ -62,6 +62,7 @@ class ContainerWatcher(EventWatcher):
         self.storage = StorageWatch()
         self.on_connected: Callable[[str], None] = lambda _holder: None
         """Gets each endpoint of a running container that has been inspected. Docker has then finished connecting it."""
+        self.on_networks_changed: Callable[[], None] = lambda: None
         self._networks: dict[str, Network] = {}
         self._joined: dict[str, Network] = {}
         """The networks that the plugin has reported, by name and by ID."""
@@ -80,6 +81,7 @@ class ContainerWatcher(EventWatcher):
         self._starting.clear()
         self._ignored_addresses.clear()
         self._networks.clear()
+        self.on_networks_changed()
         self.gateway_rules.keep_only(containers)
         self._report(ContainersListed(containers))
         for container in containers:
@@ -96,6 +98,8 @@ class ContainerWatcher(EventWatcher):
         elif event.kind == "network" and event.action in ("create", "destroy"):
             self._networks.clear()
             self._joined.clear()
+            if event.attributes.get("name") == GATEWAY_NETWORK:
+                self.on_networks_changed()
         elif event.action == "kill":
             if number := whole_number(str(event.attributes.get("signal")), 1, SIGNAL_MAX):
                 self._report(ContainerSignalled(container, number))

@@ -18,6 +18,7 @@ from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
 from adapters.shared.docker.networks import DRIVERS, Join
 from core.events import Event, PolicySet
+from datapath.gateway_guard import GatewayGuard
 from tests.unit.adapters.agent.host_settings import host_settings
 from tests.unit.adapters.agent.http.route_requests import call
 from tests.unit.adapters.agent.loop_harness import run
@@ -69,7 +70,7 @@ def test_relay_is_installed_before_the_response(
     async def test() -> None:
         dns = SimpleNamespace(install=install) if has_dns else None
         replica = DockerHost().replica
-        setup = NamespaceSetup(dns, print, StartHold(replica, FakePortHold()))
+        setup = NamespaceSetup(dns, print, StartHold(replica, FakePortHold()), GatewayGuard)
         part = DockerContainers(host_settings(tmp_path), replica, report=print, log=print, setup=setup)
         await part.start()
         join = Join(endpoint, "n1", "weave", True, "/run/sandbox", str(tmp_path))
@@ -102,7 +103,7 @@ def test_container_does_not_start_without_its_policies(
             host.settle()
 
     async def test() -> None:
-        setup = NamespaceSetup(None, print, StartHold(host.replica, FakePortHold()))
+        setup = NamespaceSetup(None, print, StartHold(host.replica, FakePortHold()), GatewayGuard)
         part = DockerContainers(host_settings(tmp_path), host.replica, report=report, log=print, setup=setup)
         await part.start()
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
@@ -134,7 +135,7 @@ def test_container_does_not_start_if_its_ports_cannot_be_held(tmp_path: Path, mo
     ports.error = OSError(errno.EOPNOTSUPP, "not supported")
 
     async def test() -> None:
-        setup = NamespaceSetup(None, print, StartHold(host.replica, ports))
+        setup = NamespaceSetup(None, print, StartHold(host.replica, ports), GatewayGuard)
         part = DockerContainers(host_settings(tmp_path), host.replica, report=print, log=print, setup=setup)
         await part.start()
         response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
