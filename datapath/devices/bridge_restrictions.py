@@ -49,9 +49,13 @@ class _Setting:
 
 def needed(bridge: Interface, rules: NatRules | None) -> tuple[Restriction, ...] | None:
     """Return the restrictions that the bridge needs with its present addresses; None if nothing may be changed."""
-    assigned = [address for address in addresses(bridge.index) if not _is_generated(address)]
-    own = [address for address in assigned if exposed_addresses.is_ours(address, bridge.name)]
-    return restrictions(rules, has_own_address=bool(own), has_foreign_address=own != assigned)
+    own, foreign = _assigned(bridge)
+    return restrictions(rules, has_own_address=bool(own), has_foreign_address=bool(foreign))
+
+
+def foreign_addresses(bridge: Interface) -> list[IpAddress]:
+    """Return the addresses that the operator has added to the bridge by hand."""
+    return _assigned(bridge)[1]
 
 
 def are_in_force(bridge: Interface, wanted: Collection[Restriction]) -> bool:
@@ -74,6 +78,13 @@ def ensure(bridge: Interface, wanted: Collection[Restriction]) -> None:
         SETTINGS[restriction].lift(bridge)
     if obsolete:
         _record(bridge, [restriction for restriction in recorded if restriction not in obsolete])
+
+
+def _assigned(bridge: Interface) -> tuple[list[IpAddress], list[IpAddress]]:
+    """Return our addresses on the bridge, and the operator's."""
+    assigned = [address for address in addresses(bridge.index) if not _is_generated(address)]
+    own = [address for address in assigned if exposed_addresses.is_ours(address, bridge.name)]
+    return own, [address for address in assigned if address not in own]
 
 
 def _is_generated(address: IpAddress) -> bool:

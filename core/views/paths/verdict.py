@@ -16,6 +16,8 @@ class Outcome(StrEnum):
     """The result depends on an address or a network mode that the facts do not contain."""
     NO_ROUTE = "no route"
     """No policy denies it, but Docker has given the source no route to the destination."""
+    NOT_EXPOSED = "not exposed"
+    """The destination is a host that has its address only for services, and none of them has this port."""
     DENIED = "denied"
 
     @property
