@@ -69,7 +69,7 @@ class GatewayGuard:
         for index, link in links.items():
             with self._recording_failure(index, link):
                 self._follow(index, link)
-        for index, claim in tuple(self._contested.items()):
+        for claim in tuple(self._contested.values()):
             if not self._rivals(claim):
                 self._bind(claim)
         # Only now are the maps complete enough to replace those of an earlier agent.

@@ -53,7 +53,7 @@ def runs(ifindex: int, parent: int, name: str, prog_fd: int, *, prefix: str = NA
 
 
 def attached(ifindex: int, parent: int, *, prefix: str = NAME_PREFIX) -> Filter | None:
-    """Return our program on a hook, among the filters whose names have a prefix; None when there is none. Raises: OSError."""
+    """Return our program on a hook, by the prefix of its filter's name; None if there is none. Raises: OSError."""
     messages = _filters(ifindex, parent)
     ours = [item for item in (_ours(body[TCMSG.size :], prefix) for body in messages) if item is not None]
     return ours[-1] if ours else None
