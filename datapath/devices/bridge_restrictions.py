@@ -13,7 +13,6 @@ alias, before they are made. Every function raises OSError.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
@@ -23,9 +22,9 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_MULTICAST
 
 from core.kernel.bridge_restrictions import Restriction, restrictions
 from core.kernel.nat_objects import NatRules
-from datapath.devices import exposed_addresses, ipv6
-from datapath.netlink import changes
-from datapath.netlink.interfaces import Interface, IpAddress, addresses
+from datapath.devices import ipv6
+from datapath.netlink import bridge_addresses, changes
+from datapath.netlink.interfaces import Interface
 
 ALIAS_PREFIX = "weave-restricted:"
 RECORD = re.compile(rf" ?{ALIAS_PREFIX}(\S*)")
@@ -33,9 +32,6 @@ RECORD = re.compile(rf" ?{ALIAS_PREFIX}(\S*)")
 IPV4_SETTINGS = Path("/proc/sys/net/ipv4/conf")
 OFF, LOOSE = "0", "2"
 """Values of `rp_filter`."""
-EUI_64_FILLER = b"\xff\xfe"
-"""The middle of an interface identifier that is derived from a MAC address. Source: RFC 4291, appendix A."""
-IFA_F_STABLE_PRIVACY = 0x800
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,13 +45,8 @@ class _Setting:
 
 def needed(bridge: Interface, rules: NatRules | None) -> tuple[Restriction, ...] | None:
     """Return the restrictions that the bridge needs with its present addresses; None if nothing may be changed."""
-    own, foreign = _assigned(bridge)
+    own, foreign = bridge_addresses.assigned(bridge)
     return restrictions(rules, has_own_address=bool(own), has_foreign_address=bool(foreign))
-
-
-def foreign_addresses(bridge: Interface) -> list[IpAddress]:
-    """Return the addresses that the operator has added to the bridge by hand."""
-    return _assigned(bridge)[1]
 
 
 def are_in_force(bridge: Interface, wanted: Collection[Restriction]) -> bool:
@@ -78,21 +69,6 @@ def ensure(bridge: Interface, wanted: Collection[Restriction]) -> None:
         SETTINGS[restriction].lift(bridge)
     if obsolete:
         _record(bridge, [restriction for restriction in recorded if restriction not in obsolete])
-
-
-def _assigned(bridge: Interface) -> tuple[list[IpAddress], list[IpAddress]]:
-    """Return our addresses on the bridge, and the operator's."""
-    assigned = [address for address in addresses(bridge.index) if not _is_generated(address)]
-    own = [address for address in assigned if exposed_addresses.is_ours(address, bridge.name)]
-    return own, [address for address in assigned if address not in own]
-
-
-def _is_generated(address: IpAddress) -> bool:
-    """Return whether this is the link-local address that the kernel gives to every interface."""
-    ip = ipaddress.ip_interface(address.cidr).ip
-    if ip.version == 4 or not ip.is_link_local:
-        return False
-    return ip.packed[11:13] == EUI_64_FILLER or bool(address.flags & IFA_F_STABLE_PRIVACY)
 
 
 def _recorded(bridge: Interface) -> list[Restriction]:

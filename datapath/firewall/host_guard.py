@@ -22,12 +22,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from core.kernel.nat_objects import NatRules
-from datapath.devices.bridge_restrictions import foreign_addresses
 from datapath.firewall import overlay_firewall, private_sources
 from datapath.firewall.expressions import IS_TRANSLATED, Json, ip_field, match_address, match_device, range_set
 from datapath.firewall.nftables import match
 from datapath.firewall.private_sources import IS_NEW
-from datapath.netlink import bridge_pairs, interfaces
+from datapath.netlink import bridge_addresses, bridge_pairs, interfaces
 
 CHAIN = "guard"
 GUARDED, UNEXPOSED = "guarded", "unexposed"
@@ -52,7 +51,8 @@ def lifted(rules: NatRules) -> Lifted:
     if bridge is None:
         return Lifted()
     linked = bridge_pairs.attached_bridges()
-    added = [*foreign_addresses(bridge), *(item for other in linked for item in interfaces.addresses(other.index))]
+    _, added = bridge_addresses.assigned(bridge)
+    added += (item for other in linked for item in interfaces.addresses(other.index))
     own = [ipaddress.ip_interface(item.cidr).ip for item in added]
     subnets = (cidr for cidr in rules.guarded if any(address in ipaddress.ip_network(cidr) for address in own))
     return Lifted(bool(rules.unexposed and (added or linked)), tuple(it for it in subnets if it not in rules.closed))

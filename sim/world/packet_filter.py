@@ -1,7 +1,8 @@
 """Models how one host's eBPF programs filter IP packets: subnet isolation, anti-spoofing and network policy.
 
 `packets` calls these functions where `datapath/bpf/subnets.h` and `policy.h` call those of the same names. Every
-packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, and the host's stack.
+packet opens a connection. Not modelled: replies, link-local addresses, containers that forward, and of the host's stack
+all but `host_admits`.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple, cast
 
+from core.kernel.nat_objects import NatRules
 from core.kernel.policy_objects import (
     ANY_CLASS,
     AddressClass,
@@ -109,6 +111,14 @@ class PacketFilter:
             return exact.class_id
         blocks = [it for it in self.entries.values() if isinstance(it, BlockClass) and _is_in(address, (it.cidr,))]
         return min(blocks, key=lambda block: cidr_of(block.cidr).subnet.size).class_id if blocks else ANY_CLASS
+
+
+def host_admits(rules: NatRules | None, source: Address) -> bool:
+    """Return whether a host with an overlay address accepts and routes a new connection that is not to a service.
+
+    This is `datapath/firewall/host_guard.py` on a host without addresses added by hand, or linked bridges.
+    """
+    return rules is None or not _is_in(source, (*rules.guarded, *rules.unexposed))
 
 
 def _is_in(address: Address, subnets: tuple[str, ...]) -> bool:

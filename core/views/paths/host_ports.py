@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from core.attach.exposure import service_addresses
 from core.containers.published_ports import PublishedPort, is_loopback, published_ports
 from core.facts.index import FactIndex
 from core.kernel.plan import EXPOSED
@@ -29,8 +30,9 @@ from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, PeerName, address_of, address_text, is_v4
 from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer
-from core.views.paths.verdict import Verdict, note
+from core.views.paths.verdict import Outcome, Verdict, note
 from core.views.snapshot import Snapshot
+from core.wording.peer_names import PeerLabels
 
 USUAL_BRIDGE_ADDRESS = address_of("172.18.0.2")
 """Stands for a container's address on Docker's gateway bridge, which its description lacks."""
@@ -44,6 +46,8 @@ class HostIndex:
 
     def __init__(self, facts: FactIndex, containers: Sequence[KnownContainer]) -> None:
         self.owners = {address: peer for peer in reversed([*facts.peers()]) for address in addresses_of(facts, peer)}
+        self.closed = {address: peer for peer in facts.peers() for address in service_addresses(facts, peer)}
+        """The overlay addresses that hosts have only for services."""
         self.containers: dict[PeerName, list[KnownContainer]] = {}
         for container in containers:
             self.containers.setdefault(container.peer, []).append(container)
@@ -66,6 +70,8 @@ class HostPorts:
         nearest = self._source.peer or self._context.me
         if is_loopback(address):
             return nearest
+        if address in self._index.closed:
+            return self._index.closed[address]
         if holder := self._policy.tables.holder(address):
             peer, identity = holder
             return PeerName(peer) if identity == EXPOSED[0] else NO_HOST
@@ -82,6 +88,8 @@ class HostPorts:
         host = self.host_with(destination)
         if not host:
             return None
+        if self.sender and self.sender != host and (refusal := self._refusal(destination)):
+            return refusal
         service = self._service_at(host, destination)
         if service and service.kind != IMPORT:
             return self._enter_export(service, host, destination)
@@ -94,6 +102,8 @@ class HostPorts:
 
     def arrive_from_own_container(self, client: Address, destination: Address) -> Verdict:
         """Follow a connection on the overlay to the source's host, which translates it before egress rules apply."""
+        if refusal := self._refusal(destination):
+            return refusal
         if service := self._service_at(self.sender, destination):
             return self._through_own_service(service, client)
         published = self._published_at(self.sender, destination)
@@ -159,6 +169,20 @@ class HostPorts:
         return (binding for binding in bindings if self._port.text.endswith(f"/{binding.protocol}"))
 
     # Services.
+
+    def _refusal(self, destination: Address) -> Verdict | None:
+        """Return the verdict on a connection from the overlay to a host that admits only its services there."""
+        host = self._index.closed.get(destination)
+        if host is None:
+            return None
+        service = self._service_at(host, destination)
+        if service and (service.kind != IMPORT or any(end.address == destination for end in service.endpoints)):
+            return None
+        name, address = PeerLabels(self._context).of(host), address_text(destination)
+        cause = f"{name} has {address} only for services, and none of them has port {self._port.text}"
+        remedy = f"open that port with 'weave service import', or all of {name} with 'weave expose CIDR' there"
+        unknown = "addresses that were added to its bridge by hand, and linked bridges, are not known"
+        return Verdict(Outcome.NOT_EXPOSED, (cause, remedy, unknown))
 
     def _enter_export(self, service: ServiceStatus, host: PeerName, destination: Address) -> Verdict:
         is_external = self.sender != host and destination not in self._overlay_addresses(host)

@@ -48,7 +48,7 @@ def test_exported_port_forwards_to_healthy_containers_with_the_service_name() ->
 def test_exporting_host_gets_a_bridge_address_without_being_exposed() -> None:
     host = Host()
     host.run_command(export("web", "80"))
-    assert host.nat_rules() == NatRules("weave", (), (), (), ("10.32.0.0/24",))
+    assert host.nat_rules() == NatRules("weave", (), (), (), ("10.32.0.0/24",), unexposed=("0.0.0.0/0", "::/0"))
     assert [item.cidr for item in host.kernel.observe() if isinstance(item, BridgeAddress)] == ["10.32.0.1/24"]
     host.run_command(ServiceRemove("web"))
     assert host.nat_rules() is None

@@ -9,7 +9,7 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.containers.description import Endpoint
-from core.events import AttachRequested, PolicyExplain, PolicySet
+from core.events import AttachRequested, PolicyExplain, PolicySet, ServiceSet
 from core.facts.keys import home_key, underlay_key
 from core.facts.types import HomeRecord, UnderlayRecord, put
 from core.kernel.plan import EXPOSED
@@ -150,6 +150,27 @@ def test_host_routes_to_a_nested_subnet_only_if_it_is_exposed_there(is_closed: b
     assert hosts.vps.command(PolicyExplain("shop-web-1", "10.72.1.7", "80")).startswith(verdict)
     routed = masqueraded_as(hosts.vps.replica.facts, ME, address_of("10.72.1.7"), is_routed=True)
     assert routed == address_of("10.64.0.1" if is_closed else "10.72.1.1")
+
+
+@pytest.mark.parametrize("has_policy", [False, True])
+@pytest.mark.parametrize("client", ["near", "far"])
+def test_host_with_an_address_only_for_services_admits_only_their_ports(client: str, has_policy: bool) -> None:
+    hosts, own = ComposeHosts(), ("10.72.1.1/24",)
+    hosts.vps.attach("near", addresses=("10.72.1.7/24",))
+    hosts.home.attach("far", addresses=("10.72.1.8/24",))
+    hosts.vps.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, own, False, is_closed=True))
+    if has_policy:
+        hosts.vps.command(PolicySet((policy("open", {"podSelector": {}, "ingress": [{}]}),), "anna"))
+    hosts.vps.command(ServiceSet("web", "export", "8080", (), ("10.72.1.7:80",)))
+
+    def verdicts() -> list[str]:
+        hosts.wait()
+        answers = (hosts.vps.command(PolicyExplain(client, "10.72.1.1", port)) for port in ("22", "8080"))
+        return [text.partition(":")[0] for text in answers]
+
+    assert verdicts() == ["not exposed", "allowed"]
+    hosts.vps.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, own, False))
+    assert verdicts() == ["allowed", "allowed"]
 
 
 def test_only_the_hosts_dns_servers_are_exempt(covered: DockerHost) -> None:
