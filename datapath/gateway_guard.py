@@ -167,7 +167,7 @@ class GatewayGuard:
         is_port = claim.index != self._bridge
         if is_port:
             changes.set_fdb_entry(claim.index, claim.mac)
-        self._loaded().bind(claim.index, claim.mac, claim.addresses)
+        self._loaded().bind(claim.index, claim.mac, claim.addresses, is_bridge=not is_port)
         self._owners |= dict.fromkeys((claim.mac, *claim.addresses), claim.index)
         self._contested.pop(claim.index, None)
         for address in claim.addresses if is_port else ():

@@ -6,7 +6,9 @@
 //   - An IP or MAC address that belongs to one port, or to the bridge, may not be used or announced on another port.
 //     Unassigned addresses stay free.
 //   - A packet for such an IP address is delivered to no other port, even if the bridge floods it.
-//   - Only IPv4 and ARP pass between two ports, and tagged or non-IP frames do not even reach the host.
+//   - Tagged and non-IP frames reach neither another port nor the host.
+//   - Between two ports, only IPv4 passes, from the address of one to that of the other, so Docker's firewall decides.
+//     ARP passes only between two ports whose packets that firewall has let through, such as those to a published port.
 //
 // A container can send before the agent has seen its port. So the rules are checked at the receivers too:
 //
@@ -21,7 +23,9 @@
 #include <linux/bpf.h>
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
+#include <linux/in.h>
 #include <linux/in6.h>
+#include <linux/ip.h>
 #include <linux/pkt_cls.h>
 #include <bpf/bpf_endian.h>
 #include <bpf/bpf_helpers.h>
@@ -29,7 +33,7 @@
 // A bridge has at most 1,024 ports, and each has a MAC, an IPv4 and an IPv6 address. The rest is for the bridge's own.
 #define DEVICES_MAX 2048
 #define BINDINGS_MAX 8192
-#define IPV4_SOURCE_AT (ETH_HLEN + 12)
+#define PAIRS_MAX 4096
 #define ICMP6_AT (ETH_HLEN + 40)
 // Neighbour discovery is valid only with this hop limit, which no routed packet has. Source: RFC 4861.
 #define ON_LINK 255
@@ -39,15 +43,19 @@ enum option { SOURCE_LINK_ADDRESS = 1, TARGET_LINK_ADDRESS };
 // In network byte order. An IPv4 address is mapped into ::ffff:0:0/96, and a MAC address is followed by ten bytes of 0xff.
 struct address { __u64 high; __u64 low; };
 // `mac` is the MAC address from which the owner has last used the address, followed by two zeros.
-struct binding { __u64 mac; __u32 owner; __u32 zero; };
+struct binding { __u64 mac; __u32 owner; __u32 is_bridge; };
 // `claimed` is the IP address that the sender uses or announces, and `claimed_at` the MAC address that it gives for it.
 // `is_on_link`: an IPv6 packet that no router can have forwarded.
-struct frame { struct address claimed; struct address to; __u64 source; __u64 claimed_at; __u32 is_on_link; };
+struct frame { struct address claimed; struct address to; __u64 source; __u64 claimed_at; __u32 is_on_link; __u32 is_icmp; };
+// The ifindexes of two ports, the lower one first.
+struct pair { __u32 lower; __u32 higher; };
 
 struct map { __u32 type; __u32 key_size; __u32 value_size; __u32 max_entries; __u32 flags; };
 // The ifindexes of the bridge and of the ports that the agent knows, each as its own key.
 struct map SEC("maps") devices = { BPF_MAP_TYPE_DEVMAP_HASH, sizeof(__u32), sizeof(__u32), DEVICES_MAX, 0 };
 struct map SEC("maps") bindings = { BPF_MAP_TYPE_HASH, sizeof(struct address), sizeof(struct binding), BINDINGS_MAX, BPF_F_NO_PREALLOC };
+// The ports between which an IPv4 packet has passed. The programs write it, and the value is unused.
+struct map SEC("maps") pairs = { BPF_MAP_TYPE_LRU_HASH, sizeof(struct pair), sizeof(__u32), PAIRS_MAX, 0 };
 
 static __always_inline struct address of_ipv4(__u32 ip)
 {
@@ -56,11 +64,12 @@ static __always_inline struct address of_ipv4(__u32 ip)
 
 static __always_inline int read_ipv4(struct __sk_buff *skb, struct frame *frame)
 {
-	__u32 ends[2];
-	if (bpf_skb_load_bytes(skb, IPV4_SOURCE_AT, ends, sizeof(ends)) < 0)
+	struct iphdr ip;
+	if (bpf_skb_load_bytes(skb, ETH_HLEN, &ip, sizeof(ip)) < 0)
 		return 0;
-	frame->claimed = of_ipv4(ends[0]);
-	frame->to = of_ipv4(ends[1]);
+	frame->claimed = of_ipv4(ip.saddr);
+	frame->to = of_ipv4(ip.daddr);
+	frame->is_icmp = ip.protocol == IPPROTO_ICMP;
 	return 1;
 }
 
@@ -135,6 +144,11 @@ static __always_inline int is_known(__u32 ifindex)
 	return bpf_map_lookup_elem(&devices, &ifindex) != 0;
 }
 
+static __always_inline int is_own(const struct binding *binding, __u32 ifindex)
+{
+	return binding && binding->owner == ifindex;
+}
+
 static __always_inline int belongs_to_another(const struct binding *binding, __u32 ifindex)
 {
 	return binding && binding->owner != ifindex && is_known(binding->owner);
@@ -153,19 +167,34 @@ static __always_inline int may_send(const struct frame *frame, __u32 port)
 	if (frame->claimed_at != frame->source && is_mac_of_another(frame->claimed_at, port))
 		return 0;
 	struct binding *binding = bpf_map_lookup_elem(&bindings, &frame->claimed);
-	if (binding && binding->owner == port && binding->mac != frame->claimed_at)
-		// The container has changed its MAC address.
-		binding->mac = frame->claimed_at;
-	return !belongs_to_another(binding, port);
+	if (is_own(binding, port)) {
+		// The container may have changed its MAC address.
+		if (binding->mac != frame->claimed_at)
+			binding->mac = frame->claimed_at;
+		return 1;
+	}
+	// With a foreign source address, a packet to another container could pass for one of an established connection.
+	struct binding *receiver = bpf_map_lookup_elem(&bindings, &frame->to);
+	return !belongs_to_another(binding, port) && (!belongs_to_another(receiver, port) || receiver->is_bridge);
 }
 
 // Return whether a frame that has entered the host on the device `from` may leave through another one.
-static __always_inline int may_pass_on(const struct __sk_buff *skb, const struct frame *frame, __u32 from)
+static __always_inline int may_pass_on(const struct __sk_buff *skb, const struct frame *frame, __u32 from,
+				       const struct binding *receiver)
 {
+	__u32 port = skb->ifindex, unused = 0;
+	struct pair pair = { from < port ? from : port, from < port ? port : from };
 	if (skb->protocol == bpf_htons(ETH_P_ARP))
-		return may_send(frame, from);
-	// Docker's firewall decides on IPv4. Before version 27, it has no rules for IPv6.
-	return skb->protocol == bpf_htons(ETH_P_IP) || !(frame->is_on_link || is_known(from));
+		return bpf_map_lookup_elem(&pairs, &pair) && is_own(receiver, port);
+	if (!is_known(from))
+		return !frame->is_on_link;
+	// Before version 27, Docker has no firewall rules for IPv6.
+	if (skb->protocol != bpf_htons(ETH_P_IP) || !is_own(receiver, port))
+		return 0;
+	// The firewall accepts an ICMP error about any connection.
+	if (!frame->is_icmp && !bpf_map_lookup_elem(&pairs, &pair))
+		bpf_map_update_elem(&pairs, &pair, &unused, BPF_ANY);
+	return 1;
 }
 
 SEC("tc/from_port") int from_port(struct __sk_buff *skb)
@@ -179,14 +208,15 @@ SEC("tc/to_port") int to_port(struct __sk_buff *skb)
 	struct frame frame = {};
 	__u32 from = skb->ingress_ifindex, port = skb->ifindex;
 	int is_valid = read_frame(skb, &frame);
+	struct binding *receiver = bpf_map_lookup_elem(&bindings, &frame.to);
 	if (!from) {
 		// The host may send anything, and its announcements are for everybody.
 		if (!is_valid || (frame.claimed.high == frame.to.high && frame.claimed.low == frame.to.low))
 			return TC_ACT_UNSPEC;
-	} else if (!is_valid || (from != port && !may_pass_on(skb, &frame, from))) {
+	} else if (!is_valid || (from != port && !may_pass_on(skb, &frame, from, receiver))) {
 		return TC_ACT_SHOT;
 	}
-	return belongs_to_another(bpf_map_lookup_elem(&bindings, &frame.to), port) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
+	return belongs_to_another(receiver, port) ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }
 
 // The kernel no longer knows a frame's port here. But `from_port` has recorded the MAC address if the owner has sent it.
@@ -199,6 +229,6 @@ SEC("tc/to_bridge") int to_bridge(struct __sk_buff *skb)
 	if (!read_frame(skb, &frame))
 		return TC_ACT_SHOT;
 	struct binding *binding = bpf_map_lookup_elem(&bindings, &frame.claimed);
-	int is_forged = binding && (binding->owner == skb->ifindex || binding->mac != frame.claimed_at) && is_known(binding->owner);
+	int is_forged = binding && (binding->is_bridge || binding->mac != frame.claimed_at) && is_known(binding->owner);
 	return is_forged ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 }

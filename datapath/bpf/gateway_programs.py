@@ -23,7 +23,7 @@ PORT_HOOKS: Hooks = ((tc_filters.EGRESS, "to_port"), (tc_filters.INGRESS, "from_
 BRIDGE_HOOKS: Hooks = ((tc_filters.INGRESS, "to_bridge"),)
 NAME_PREFIX = "weave-gwbridge:"
 PRIORITY = tc_filters.PRIORITY + 1
-BINDING = struct.Struct("<6s2xI4x")
+BINDING = struct.Struct("<6s2xII")
 """`struct binding`."""
 AFTER_MAC = b"\xff" * 10
 
@@ -74,10 +74,10 @@ class GatewayPrograms:
         """Forget a device that has left the bridge."""
         syscall.map_delete(self._maps["devices"], KEY.pack(index))
 
-    def bind(self, index: int, mac: str, addresses: Iterable[str]) -> None:
+    def bind(self, index: int, mac: str, addresses: Iterable[str], *, is_bridge: bool) -> None:
         """Reserve a MAC address and IP addresses for a device."""
         for key in _keys(mac, addresses):
-            syscall.map_update(self._maps["bindings"], key, BINDING.pack(_packed_mac(mac), index))
+            syscall.map_update(self._maps["bindings"], key, BINDING.pack(_packed_mac(mac), index, is_bridge))
 
     def unbind(self, mac: str, addresses: Iterable[str]) -> None:
         """Free a MAC address and IP addresses."""

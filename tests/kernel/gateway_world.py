@@ -86,9 +86,12 @@ class Container(Namespace):
         if ":" in address:
             self.send(IPV6, _advertisement(self.ipv6, address, at or self.mac, hidden), to=to or ALL_NODES_MAC, mac=mac)
         else:
-            own, target = socket.inet_aton(address), bytes(6)
-            arp = struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1) + packed(at or self.mac) + own + target + own
-            self.send(ARP, arp, to=to or BROADCAST, mac=mac)
+            self.send(ARP, arp_request(at or self.mac, address, address), to=to or BROADCAST, mac=mac)
+
+
+def arp_request(mac: str, sender: str, target: str) -> bytes:
+    head = struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1)
+    return head + packed(mac) + socket.inet_aton(sender) + bytes(6) + socket.inet_aton(target)
 
 
 def packed(mac: str) -> bytes:

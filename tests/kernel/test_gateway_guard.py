@@ -13,6 +13,7 @@ from datapath.netlink import client
 from tests.kernel.datapath_world import ip
 from tests.kernel.gateway_world import (
     ALL_NODES,
+    ARP,
     BRIDGE,
     EXPERIMENTAL,
     GATEWAY,
@@ -24,6 +25,7 @@ from tests.kernel.gateway_world import (
     VLAN_7,
     Container,
     GatewayHost,
+    arp_request,
     capture,
     marked_ipv4,
     marked_ipv6,
@@ -106,8 +108,26 @@ def test_only_what_dockers_firewall_filters_passes_between_ports(shop: Container
         blog.send(IPV6, marked_ipv6(blog.ipv6, ALL_NODES))
         blog.send(IPV6, marked_ipv6("fe80::7", shop.ipv6), to=shop.mac)
         blog.send(IPV6, marked_ipv6(blog.ipv6, shop.ipv6, 255), to=shop.mac)
+        for target in (shop.address, "172.18.9.9"):
+            blog.send(ARP, arp_request(blog.mac, blog.address, target) + b"MARK")
     assert [frame for frame in frames if b"MARK" in frame] == []
+
+
+def test_packet_between_ports_must_have_the_addresses_of_both(shop: Container) -> None:
+    """The firewall accepts any packet of an established connection, whichever port it goes to."""
+    blog = shop.host.container()
+    with capture(shop, "eth0") as frames:
+        blog.send(IPV4, marked_ipv4(blog.address, "198.18.0.1"))
+        blog.send(IPV4, marked_ipv4(blog.address, "198.18.0.1"), to=shop.mac)
+        blog.send(IPV4, marked_ipv4("198.18.0.1", shop.address), to=shop.mac)
+    assert [frame for frame in frames if b"MARK" in frame] == []
+
+
+def test_container_can_reply_to_one_that_the_firewall_has_let_through(shop: Container) -> None:
+    blog = shop.host.container()
+    ip(blog, f"neighbour add {shop.address} lladdr {shop.mac} dev eth0")
     assert reaches(blog, shop, shop.address)
+    assert reaches(shop, blog, blog.address)
 
 
 def test_container_gets_neither_ipv6_from_another_nor_what_the_bridge_floods(shop: Container) -> None:
