@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from core.attach.exposure import service_addresses
+from core.attach.exposure import is_in_named_network, service_addresses
 from core.containers.published_ports import PublishedPort, is_loopback, published_ports
 from core.facts.index import FactIndex
 from core.kernel.plan import EXPOSED
@@ -176,10 +176,13 @@ class HostPorts:
         if host is None:
             return None
         service = self._service_at(host, destination)
-        if service and (service.kind != IMPORT or any(end.address == destination for end in service.endpoints)):
+        if service and service.kind == IMPORT and any(end.address == destination for end in service.endpoints):
+            return None
+        # On a named network, exports are reached like published ports, at the host's other addresses.
+        if service and service.kind != IMPORT and not is_in_named_network(self._context.facts, host, destination):
             return None
         name, address = PeerLabels(self._context).of(host), address_text(destination)
-        cause = f"{name} has {address} only for services, and none of them has port {self._port.text}"
+        cause = f"{name} has {address} only for services, and none of them has port {self._port.text} there"
         remedy = f"open that port with 'weave service import', or all of {name} with 'weave expose CIDR' there"
         unknown = "addresses that were added to its bridge by hand, and linked bridges, are not known"
         return Verdict(Outcome.NOT_EXPOSED, (cause, remedy, unknown))

@@ -9,29 +9,33 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.nat_objects import NatRules
-from datapath.firewall import nat, overlay_firewall
+from core.kernel.nat_objects import Listener, NatRules, Services
+from datapath.firewall import nat, overlay_firewall, services
+from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from tests.kernel.datapath_world import Namespace, ip, snmp_counter
 from tests.kernel.firewall.commands import run
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 DEFAULT, NAMED, OTHER, VPN_CLIENT = "10.32.0.2", "10.61.220.16", "10.2.0.2", "10.49.0.2"
-OWN, LAN_MACHINE, PROGRAM, PUBLISHED, SERVICE = "192.168.7.11", "192.168.7.1", 2222, 9000, 8000
+OWN, LAN_MACHINE, PROGRAM = "192.168.7.11", "192.168.7.1", 2222
+PUBLISHED, IMPORT, EXPORT = 9000, 8000, 8080
+DOCKER = "br-0123456789ab"
 PROBES = {
     "program": (OWN, PROGRAM),
     "published port": (OWN, PUBLISHED),
     "LAN": (LAN_MACHINE, PROGRAM),
-    "service": (OWN, SERVICE),
+    "import": (OWN, IMPORT),
+    "export": (OWN, EXPORT),
 }
-EVERYTHING, ONLY_SERVICE = set(PROBES), {"service"}
+EVERYTHING, ONLY_IMPORT = set(PROBES), {"import"}
 FOR_SERVICES = NatRules("weave", (), (), closed=("10.32.0.0/12",), unexposed=("0.0.0.0/0", "::/0"))
 EXPOSED = NatRules(
     "weave", ("10.32.0.0/12",), ("10.32.0.0/12",), guarded=("10.61.220.0/22",), unexposed=("10.2.0.0/24", "fe80::/10")
 )
 DNAT = f"""
     table ip others {{
-        chain first {{ type nat hook prerouting priority -110; udp dport {SERVICE} dnat to {LAN_MACHINE}:{PROGRAM}; }}
         chain ports {{ type nat hook prerouting priority -100; udp dport {PUBLISHED} dnat to {LAN_MACHINE}:{PROGRAM}; }}
     }}
 """
@@ -51,6 +55,9 @@ class Site:
             ip(self.overlay, f"addr add {address}/32 dev ethwe")
             ip(self.host, f"route add {address} dev weave")
         assert self.host.sh("nft", DNAT).returncode == 0
+        targets = ((LAN_MACHINE, PROGRAM),)
+        wanted = Services((Listener("udp", "", EXPORT, targets), Listener("udp", OWN, IMPORT, targets)))
+        self.host.run(lambda: services.ensure(wanted, "weave", NftablesCache(), StaleUdpFlows()))
 
     def apply(self, rules: NatRules) -> None:
         self.host.run(lambda: nat.ensure(rules))
@@ -89,13 +96,28 @@ def site() -> Iterator[Site]:
 
 def test_host_with_addresses_only_for_services_admits_nobody(site: Site) -> None:
     site.apply(FOR_SERVICES)
-    assert [site.reached_from(source) for source in (DEFAULT, NAMED, VPN_CLIENT)] == [ONLY_SERVICE] * 3
+    assert site.reached_from(DEFAULT) == {"import", "export"}
+    assert [site.reached_from(source) for source in (NAMED, VPN_CLIENT)] == [ONLY_IMPORT] * 2
+
+
+def test_named_network_in_which_the_host_serves_gets_no_export(site: Site) -> None:
+    site.apply(replace(FOR_SERVICES, closed=("10.32.0.0/12", "10.61.220.0/22"), guarded=("10.61.220.0/22",)))
+    assert site.reached_from(NAMED) == ONLY_IMPORT
+
+
+def test_exposed_host_routes_to_dockers_bridges_only_through_dnat(site: Site) -> None:
+    site.apply(EXPOSED)
+    ip(site.host, f"link add {DOCKER} up type bridge", "addr flush dev eth0", f"link set eth0 master {DOCKER}")
+    ip(site.host, f"addr add {OWN}/24 dev {DOCKER}")
+    assert site.host.run(nat.observe) != EXPOSED
+    site.apply(EXPOSED)
+    assert site.reached_from(DEFAULT) == EVERYTHING - {"LAN"}
 
 
 def test_exposed_host_refuses_other_subnets_but_no_external_source(site: Site) -> None:
     site.apply(EXPOSED)
     assert [site.reached_from(source) for source in (DEFAULT, VPN_CLIENT)] == [EVERYTHING] * 2
-    assert [site.reached_from(source) for source in (NAMED, OTHER)] == [ONLY_SERVICE] * 2
+    assert [site.reached_from(source) for source in (NAMED, OTHER)] == [ONLY_IMPORT] * 2
 
 
 def test_packet_that_belongs_to_no_connection_is_refused_too(site: Site) -> None:
@@ -137,7 +159,7 @@ def test_operator_opens_a_host_by_hand_but_not_to_named_networks(site: Site, com
     ip(site.host, *commands)
     assert site.host.run(nat.observe) != EXPOSED
     site.apply(EXPOSED)
-    assert [site.reached_from(source) for source in (OTHER, NAMED)] == [EVERYTHING, ONLY_SERVICE]
+    assert [site.reached_from(source) for source in (OTHER, NAMED)] == [EVERYTHING, ONLY_IMPORT]
     site.apply(FOR_SERVICES)
     assert site.reached_from(DEFAULT) == EVERYTHING
 
@@ -149,7 +171,7 @@ def test_address_added_by_hand_opens_its_own_named_network_until_it_is_removed(s
     ip(site.host, "addr del 10.61.220.1/22 dev weave")
     assert site.host.run(nat.observe) != EXPOSED
     site.apply(EXPOSED)
-    assert site.reached_from(NAMED) == ONLY_SERVICE
+    assert site.reached_from(NAMED) == ONLY_IMPORT
 
 
 def test_any_subnets_are_read_back_and_a_saved_table_loads_without_the_bridge(site: Site) -> None:
