@@ -70,6 +70,8 @@ class Twin(Network):
             # Linux sends ARP requests from the first address whose subnet has the target, so the narrowest goes first.
             self[host].ip(*(f"addr add {cidr} dev {BRIDGE}" for cidr in reversed(self.cidrs_of(host))))
             self[host].nft(twin_rules.gateway_tables(host))
+            if host != LAN_HOST:
+                self[host].nft(twin_rules.unexposed_subnets_table(is_in_inner=self.setup.serves_inner_subnet))
             if self.setup.is_closed_on(host):
                 self[host].nft(twin_rules.closed_subnet_table())
         for name in KEEP_CLIENTS:

@@ -125,6 +125,18 @@ def gateway_tables(host: str) -> str:
     return "".join(_gateway_table(host, version) for version in VERSIONS)
 
 
+def unexposed_subnets_table(*, is_in_inner: bool) -> str:
+    """Return the table of an exposed host without a linked bridge. In IPv4, `INNER` lies inside an exposed subnet."""
+    sources = [f"{IP[version]} saddr {SECOND.cidr(version)}" for version in VERSIONS]
+    sources += [] if is_in_inner else [f"ip6 saddr {INNER.cidr(6)}"]
+    return f"""
+table inet unexposed {{ chain input {{ type filter hook input priority -20
+    icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept
+    {lines(f'iifname "{BRIDGE}" {source} ct state != {{ established, related }} drop' for source in sources)}
+}}; }}
+"""
+
+
 def closed_subnet_table() -> str:
     """Return the table of a host that has an address in `INNER` only for exports. It forwards nothing else there."""
     from_outside = f'iifname "{UNDERLAY_INTERFACE}" ct direction original ct status & dnat == 0'
