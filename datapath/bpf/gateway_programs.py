@@ -36,6 +36,7 @@ class GatewayPrograms:
         self._maps: dict[str, int] = {}
         self._programs: dict[str, int] = {}
         source = read_object()
+        syscall.raise_memory_limit()
         try:
             for it in source.maps:
                 shape = (it.kind, it.key_size, it.value_size, it.max_entries, it.flags)
