@@ -62,14 +62,27 @@ static __always_inline struct address of_ipv4(__u32 ip)
 	return (struct address){ 0, (__u64)ip << 32 | 0xffff0000 };
 }
 
+static __always_inline void *linear(const struct __sk_buff *skb, __u32 size)
+{
+	void *data = (void *)(long)skb->data;
+	return data + size <= (void *)(long)skb->data_end ? data : 0;
+}
+
+// Nearly all frames take this path, so it avoids the helper calls.
 static __always_inline int read_ipv4(struct __sk_buff *skb, struct frame *frame)
 {
-	struct iphdr ip;
-	if (bpf_skb_load_bytes(skb, ETH_HLEN, &ip, sizeof(ip)) < 0)
+	const __u32 size = ETH_HLEN + sizeof(struct iphdr);
+	if (!linear(skb, size))
+		bpf_skb_pull_data(skb, size);
+	struct ethhdr *ethernet = linear(skb, size);
+	if (!ethernet)
 		return 0;
-	frame->claimed = of_ipv4(ip.saddr);
-	frame->to = of_ipv4(ip.daddr);
-	frame->is_icmp = ip.protocol == IPPROTO_ICMP;
+	struct iphdr *ip = (void *)(ethernet + 1);
+	__u16 *mac = (__u16 *)ethernet->h_source;
+	frame->source = frame->claimed_at = mac[0] | (__u64)mac[1] << 16 | (__u64)mac[2] << 32;
+	frame->claimed = of_ipv4(ip->saddr);
+	frame->to = of_ipv4(ip->daddr);
+	frame->is_icmp = ip->protocol == IPPROTO_ICMP;
 	return 1;
 }
 
@@ -129,11 +142,13 @@ static __always_inline int read_ipv6(struct __sk_buff *skb, struct frame *frame)
 static __always_inline int read_frame(struct __sk_buff *skb, struct frame *frame)
 {
 	// The host would accept VLAN 0 as untagged, and br_netfilter does not filter it.
-	if (skb->vlan_present || bpf_skb_load_bytes(skb, ETH_ALEN, &frame->source, ETH_ALEN) < 0)
+	if (skb->vlan_present)
 		return 0;
-	frame->claimed_at = frame->source;
 	if (skb->protocol == bpf_htons(ETH_P_IP))
 		return read_ipv4(skb, frame);
+	if (bpf_skb_load_bytes(skb, ETH_ALEN, &frame->source, ETH_ALEN) < 0)
+		return 0;
+	frame->claimed_at = frame->source;
 	if (skb->protocol == bpf_htons(ETH_P_ARP))
 		return read_arp(skb, frame);
 	return skb->protocol == bpf_htons(ETH_P_IPV6) && read_ipv6(skb, frame);
@@ -162,15 +177,16 @@ static __always_inline int is_mac_of_another(__u64 mac, __u32 ifindex)
 
 static __always_inline int may_send(const struct frame *frame, __u32 port)
 {
+	struct binding *binding = bpf_map_lookup_elem(&bindings, &frame->claimed);
+	if (is_own(binding, port) && binding->mac == frame->source && binding->mac == frame->claimed_at)
+		return 1;
 	if (is_mac_of_another(frame->source, port))
 		return 0;
 	if (frame->claimed_at != frame->source && is_mac_of_another(frame->claimed_at, port))
 		return 0;
-	struct binding *binding = bpf_map_lookup_elem(&bindings, &frame->claimed);
 	if (is_own(binding, port)) {
 		// The container may have changed its MAC address.
-		if (binding->mac != frame->claimed_at)
-			binding->mac = frame->claimed_at;
+		binding->mac = frame->claimed_at;
 		return 1;
 	}
 	// With a foreign source address, a packet to another container could pass for one of an established connection.
@@ -226,6 +242,9 @@ SEC("tc/to_bridge") int to_bridge(struct __sk_buff *skb)
 	// The host's copy of its own multicast or broadcast has no Ethernet header.
 	if (skb->pkt_type == PACKET_LOOPBACK)
 		return TC_ACT_UNSPEC;
+	// An IPv4 packet changes no neighbour entry.
+	if (skb->protocol == bpf_htons(ETH_P_IP))
+		return skb->vlan_present ? TC_ACT_SHOT : TC_ACT_UNSPEC;
 	if (!read_frame(skb, &frame))
 		return TC_ACT_SHOT;
 	struct binding *binding = bpf_map_lookup_elem(&bindings, &frame.claimed);

@@ -93,9 +93,15 @@ def test_container_cannot_pose_as_the_gateway(shop: Container, blog: Container) 
         assert neighbour(shop, gateway) == GATEWAY_MAC
 
 
-def test_host_gets_no_tagged_packet_and_none_from_anothers_address(shop: Container, blog: Container) -> None:
+def test_host_gets_no_tagged_packet(shop: Container, blog: Container) -> None:
     with capture(shop.host, BRIDGE, int(IPV4, 16)) as frames:
         blog.send(VLAN_0 + IPV4, marked_ipv4(blog.address, GATEWAY), to=GATEWAY_MAC)
+    assert [frame for frame in frames if b"MARK" in frame] == []
+
+
+def test_host_gets_no_packet_from_anothers_address(shop: Container) -> None:
+    blog = shop.host.container()
+    with capture(shop.host, BRIDGE, int(IPV4, 16)) as frames:
         for source in (shop.address, GATEWAY, "172.18.9.9"):
             blog.send(IPV4, marked_ipv4(source, GATEWAY), to=GATEWAY_MAC)
     assert [socket.inet_ntoa(frame[26:30]) for frame in frames if b"MARK" in frame] == ["172.18.9.9"]
