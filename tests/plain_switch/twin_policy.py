@@ -1,7 +1,8 @@
 """The twin's network policy, written from `policy.md`, `policy-rules.md` and "Policy enforcement" in `datapath.md`.
 
-Each host judges the connections of its own containers in its forward chain, which is after DNAT and before SNAT. What
-a container and its own host send each other does not pass that chain. The bridge judges groups and raw frames.
+Each host judges the connections of its own containers in its forward chain, which is after DNAT and before SNAT. Its
+input chain judges their connections to the host, which itself always reaches them. The bridge judges groups and raw
+frames.
 """
 
 from __future__ import annotations
@@ -66,6 +67,14 @@ table {IP[version]} admission {{
     meta l4proto tcp drop
     {lines(f"ct mark & {opener.mark} != 0 jump opened-by-{opener.direction}" for opener in OPENERS)}
     {lines(f"ct direction {opener.direction} jump opened-by-{opener.direction}" for opener in OPENERS)}
+    drop
+  }}
+  chain input {{ type filter hook input priority 0
+    ct state related,invalid,untracked accept
+    {IP[version]} daddr {braces(blocks_of("groups", version))} accept
+    meta pkttype broadcast accept
+    ct direction reply accept
+    jump opened-by-original
     drop
   }}
 }}
