@@ -17,7 +17,7 @@ external address to its own subnet, as a gateway does.
 A kernel without CONFIG_NFT_FIB_INET cannot recognise the host's addresses in the first two. It has no services either,
 so there `guard` drops translated connections too.
 
-An admitted container reaches those on Docker's bridges only through DNAT, as from any other Docker network.
+Connections between the overlay and Docker's bridges need DNAT in both directions, as between two Docker networks.
 """
 
 from __future__ import annotations
@@ -103,8 +103,9 @@ def rules(desired: NatRules, devices: Devices, drop: tuple[Json, ...]) -> Iterat
     """Yield the chain, comment and expressions of each rule. Raises: OSError."""
     is_new = (match_device("iifname", desired.bridge), IS_NEW)
     if devices.docker_bridges:
-        to_docker = match_device("oifname", f"@{DOCKER_SET}")
-        yield "forward", "to Docker's bridges", (*is_new, to_docker, IS_NOT_TRANSLATED, *drop)
+        for direction, ours, theirs in (("to", "iifname", "oifname"), ("from", "oifname", "iifname")):
+            crosses = (match_device(ours, desired.bridge), IS_NEW, match_device(theirs, f"@{DOCKER_SET}"))
+            yield "forward", f"{direction} the bridges of Docker", (*crosses, IS_NOT_TRANSLATED, *drop)
     if not is_needed(desired):
         return
     jump, back = {"jump": {"target": CHAIN}}, {"return": None}

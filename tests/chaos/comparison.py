@@ -123,9 +123,6 @@ class _Expected:
             destination = self.addresses[target.name], CLOSED_PORT if target.status == "paused" else PORT
             is_open = "policy" not in features or target.role != "db"
             for client in self.attached:
-                # An exposed host forwards from a user's bridge, which may have the client's default route.
-                if "expose" in features and "local" in client.networks and client.network == NAMED != target.network:
-                    continue
                 is_allowed = client.network == target.network and (is_open or client.role == "web" or client is target)
                 yield client.name, client.namespace, destination, is_allowed
             for host in hosts if "expose" in features else ():

@@ -78,9 +78,9 @@ class HostPorts:
         is_nearest = address in addresses_of(self._context.facts, nearest)
         return nearest if is_nearest else self._index.owners.get(address, NO_HOST)
 
-    def gateways(self, host: PeerName, destination: Address, *, is_routed: bool = False) -> list[Address]:
+    def gateways(self, host: PeerName, destination: Address) -> list[Address]:
         """Return the address from which a host connects to one on the overlay, if it has any of that family."""
-        own = masqueraded_as(self._context.facts, host, destination, is_routed=is_routed)
+        own = masqueraded_as(self._context.facts, host, destination)
         return [own] if own else _of_family(self._overlay_addresses(host), destination)[:1]
 
     def arrive(self, destination: Address) -> Verdict | None:

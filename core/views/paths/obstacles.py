@@ -14,7 +14,7 @@ from core.containers.description import PAUSED, READY, STOPPED
 from core.defaults import GATEWAY_NETWORK
 from core.dns.resolution import Resolution
 from core.networks.advice import replace_bridge
-from core.policy.bypass import network_text, network_towards
+from core.policy.bypass import network_text
 from core.policy.explain import AmbiguousTarget
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, Cidr, PeerName, Subnet, address_text, is_v4
@@ -53,8 +53,6 @@ class Path:
     labels: PeerLabels
     host_subnets: Sequence[Subnet] = ()
     """The subnets of the overlay in which the source's host has an address."""
-    gateway_subnets: Sequence[Subnet] = ()
-    """Those of them to which it also forwards traffic."""
     gateway_bridge: Cidr | None = None
     """The address of the source's host on `docker_gwbridge`, if that is known."""
     export: tuple[ServiceStatus, PeerName, EndpointStatus] | None = None
@@ -78,22 +76,10 @@ class Path:
         if not target.is_container:
             return source.is_unattached
         if source.has_own_network:
-            return self._is_through_gateway
-        # It may have the host's network, or be a sidecar of the target's neighbour on a bridge.
-        return self._is_target_in(self.host_subnets) or (source.peer == target.peer and bool(target.bridges))
-
-    @property
-    def _is_through_gateway(self) -> bool:
-        """An exposed host routes from user-defined bridges to the overlay, but not from Docker's predefined ones."""
-        if not self._is_target_in(self.gateway_subnets) or not self.is_by_address:
             return False
-        record = self.source.network_owner.record
-        if record is None:
-            return bool(self.source.bridges)
-        return network_towards(record, self.target.addresses[0]) in self.source.bridges
-
-    def _is_target_in(self, subnets: Sequence[Subnet]) -> bool:
-        return any(subnet in subnets for subnet in self.target.subnets)
+        # It may have the host's network, or be a sidecar of the target's neighbour on a bridge.
+        is_in_hosts_subnet = any(subnet in self.host_subnets for subnet in target.subnets)
+        return is_in_hosts_subnet or (source.peer == target.peer and bool(target.bridges))
 
     @property
     def is_by_address(self) -> bool:

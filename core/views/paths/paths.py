@@ -101,9 +101,8 @@ class Paths:
     ) -> Path:
         """Return the path to a target, which the user may have called by a name."""
         subnets = [cidr.subnet for cidr in host_addresses(self.snapshot.facts, source.peer)]
-        gateways = open_subnets(self.snapshot.facts, source.peer)
         bridge = self._gateway_bridge if source.peer == self.snapshot.context.me else None
-        return Path(source, target, name, resolution, self.hosts, self.labels, subnets, gateways, bridge)
+        return Path(source, target, name, resolution, self.hosts, self.labels, subnets, bridge)
 
     def between(self, source: KnownContainer, target: KnownContainer, name: str = "") -> list[Path]:
         """Return a path for each network that two containers share, the overlay's first."""

@@ -141,11 +141,8 @@ class PolicyChecks:
         return leaving + self._beyond_bridge(destination)
 
     def _beyond_bridge(self, destination: Address) -> Verdict:
-        """The source's host routes the connection from one of Docker's networks, and masquerades it."""
-        if not self._target.is_container:
-            return self._hosts.arrive(destination) or Verdict()
-        gateways = self._hosts.gateways(self._source.peer, destination, is_routed=True)
-        return self._interfaces.ingress(destination, gateways, self._port)
+        """The source's host routes the connection from one of Docker's networks, but never to the overlay."""
+        return self._hosts.arrive(destination) or Verdict()
 
     def _leave(self, network: str, destination: Address, resolvers: Sequence[Address]) -> Verdict:
         verdict = self._interfaces.leave(self._source, network, destination, self._port)

@@ -63,6 +63,11 @@ class Site:
         self.host.run(lambda: nat.ensure(rules))
         assert self.host.run(nat.observe) == rules
 
+    def turn_lan_into_docker_bridge(self) -> None:
+        ip(self.host, f"link add {DOCKER} up type bridge", "addr flush dev eth0", f"link set eth0 master {DOCKER}")
+        ip(self.host, f"addr add {OWN}/24 dev {DOCKER}")
+        ip(self.lan, "neigh flush all")
+
     def reached_from(self, source: str) -> set[str]:
         """Return the probes that arrive. A ping to the LAN follows them on the same path."""
         names = set()
@@ -105,10 +110,26 @@ def test_named_network_in_which_the_host_serves_gets_no_export(site: Site) -> No
     assert site.reached_from(NAMED) == ONLY_IMPORT
 
 
+def test_exposed_host_routes_from_dockers_bridges_only_through_dnat(site: Site) -> None:
+    dnat = f"add rule ip others ports udp dport {PROGRAM + 1} dnat to {DEFAULT}:{PROGRAM}"
+    assert site.host.sh("nft", dnat).returncode == 0
+    site.apply(EXPOSED)
+    with _udp(site.overlay, DEFAULT, PROGRAM) as server:
+        server.settimeout(10)
+        with _udp(site.lan, "", 0) as machine:
+            machine.sendto(b"from the LAN", (DEFAULT, PROGRAM))
+            assert server.recv(100) == b"from the LAN"
+        site.turn_lan_into_docker_bridge()
+        site.apply(EXPOSED)
+        with _udp(site.lan, "", 0) as container:
+            container.sendto(b"routed", (DEFAULT, PROGRAM))
+            container.sendto(b"translated", (OWN, PROGRAM + 1))
+            assert server.recv(100) == b"translated"
+
+
 def test_exposed_host_routes_to_dockers_bridges_only_through_dnat(site: Site) -> None:
     site.apply(EXPOSED)
-    ip(site.host, f"link add {DOCKER} up type bridge", "addr flush dev eth0", f"link set eth0 master {DOCKER}")
-    ip(site.host, f"addr add {OWN}/24 dev {DOCKER}")
+    site.turn_lan_into_docker_bridge()
     assert site.host.run(nat.observe) != EXPOSED
     site.apply(EXPOSED)
     assert site.reached_from(DEFAULT) == EVERYTHING - {"LAN"}

@@ -18,8 +18,6 @@ EXPORTS = {"web": 9001, "wiki": 9002}
 PLAIN, WITH_EXPORTS, EXPOSED = STAGES = ("plain", "exports", "exposed")
 SHARED_NETWORK = ("client", "wiki")
 """The services on `weave`."""
-ON_LOCAL_BRIDGE = "private"
-"""The service on a user-defined bridge of the host that is exposed."""
 INTERNAL = ("db", "cache")
 """The services that are only on an internal network."""
 

@@ -18,7 +18,7 @@ from tests.docker.versions.isolation.endpoints import current_endpoints
 from tests.docker.versions.isolation.observer import RESPONSE, Observer, Path
 from tests.docker.versions.isolation.probes import BETWEEN_MEMBERS, OTHER_METHODS, Probes
 from tests.docker.versions.isolation.sites import Internet
-from tests.docker.versions.isolation.stages import EXPORTS, EXPOSED, INTERNAL, ON_LOCAL_BRIDGE, PLAIN, SHARED_NETWORK
+from tests.docker.versions.isolation.stages import EXPORTS, EXPOSED, INTERNAL, PLAIN, SHARED_NETWORK
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 QUIET_ROUNDS = 2
@@ -112,9 +112,7 @@ def _is_accepted(path: Path, probes: Probes, stage: str) -> bool:
 
 
 def _is_routed_by_exposed_host(path: Path) -> bool:
-    """`weave expose` makes a host the gateway between `weave` and its own networks, user-defined bridges included."""
-    if path.sender == ON_LOCAL_BRIDGE:
-        return path.receiver in SHARED_NETWORK or path.method.endswith(" on tools_shared")
+    """`weave expose` makes a host the gateway between `weave` and the networks of its machines."""
     return path.sender in SHARED_NETWORK and path.receiver in ("the other host", "the other LAN")
 
 

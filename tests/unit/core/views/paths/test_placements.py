@@ -136,14 +136,11 @@ def test_dependency_on_an_unknown_address_is_not_checked() -> None:
     assert "without 'depends_on' or from web to worker, worker to db" in "\n".join(shop.why("shop"))
 
 
-def test_exposed_host_routes_only_from_user_defined_bridges() -> None:
+def test_exposed_host_routes_from_none_of_dockers_bridges() -> None:
     shop = Shop()
     shop.expose(is_closed=False)
-    sources = ("queue", "worker", "legacy")
     shop.allow_only(block("10.32.0.0/24"))
-    assert [shop.outcome(source, DB_ON_OVERLAY) for source in sources] == ["allowed", "not restricted", "unreachable"]
-    shop.allow_only(block("10.32.0.0/24", "10.32.0.99/32"))
-    assert [shop.outcome(source, DB_ON_OVERLAY) for source in sources] == ["denied", "denied", "unreachable"]
+    assert {shop.outcome(source, DB_ON_OVERLAY) for source in ("queue", "worker", "legacy")} == {"unreachable"}
 
 
 def test_host_that_is_no_gateway_serves_only_its_own_network_namespace() -> None:

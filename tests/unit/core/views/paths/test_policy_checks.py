@@ -14,7 +14,6 @@ from core.facts.keys import home_key, underlay_key
 from core.facts.types import HomeRecord, UnderlayRecord, put
 from core.kernel.plan import EXPOSED
 from core.policy.explain import parse_port
-from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, Instant, address_of
 from core.views.paths.host_ports import HostIndex, HostPorts
@@ -136,20 +135,6 @@ def test_two_hosts_that_publish_one_port_each_lead_to_their_own_container() -> N
     hosts.wait()
     for _, address, name in publishers:
         assert f"port 80 of name-{name} as port 5432" in hosts.vps.command(PolicyExplain(API, address, "5432"))
-
-
-@pytest.mark.parametrize(("is_closed", "verdict"), [(False, "not restricted"), (True, "unreachable")])
-def test_host_routes_to_a_nested_subnet_only_if_it_is_exposed_there(is_closed: bool, verdict: str) -> None:
-    hosts = ComposeHosts()
-    hosts.run(hosts.vps, "shop-web-1", "bridge:local")
-    hosts.vps.attach("inner", addresses=("10.72.1.7/24",))
-    outer, inner = ("10.64.0.1/12",), ("10.72.1.1/24",)
-    hosts.vps.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, outer, False))
-    hosts.vps.send_request(lambda it: AttachRequested(it, *EXPOSED, HOST_NETNS, inner, False, is_closed=is_closed))
-    hosts.wait()
-    assert hosts.vps.command(PolicyExplain("shop-web-1", "10.72.1.7", "80")).startswith(verdict)
-    routed = masqueraded_as(hosts.vps.replica.facts, ME, address_of("10.72.1.7"), is_routed=True)
-    assert routed == address_of("10.64.0.1" if is_closed else "10.72.1.1")
 
 
 @pytest.mark.parametrize("has_policy", [False, True])
