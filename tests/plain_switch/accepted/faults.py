@@ -1,4 +1,4 @@
-"""The known faults of weavenet, which `switch-differences.md` lists. A fix replaces its rule with a stored story."""
+"""The known faults of weavenet, which `limits.md` lists. A fix replaces its rule with a stored story."""
 
 from __future__ import annotations
 
