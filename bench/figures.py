@@ -87,14 +87,14 @@ def inside(netns: str, *args: str) -> str:
     return sh("nsenter", f"--net={netns}", *args)
 
 
-def tcp_figures(path: Network, port: str = PORT) -> dict[str, float]:
+def tcp_figures(path: Network, port: str = PORT, seconds: str = TCP_SECONDS) -> dict[str, float]:
     """Measure one TCP stream: its Gbit/s and, for a userspace datapath, the CPU seconds per GB at both ends.
 
     The client connects to `port`, which the path must forward to `PORT`.
     """
     before = sum(map(cpu_seconds, path.workers))
     with _server(path, "sink", PORT) as sink:
-        inside(path.source, *PROBE, "pour", path.address, port, TCP_SECONDS)
+        inside(path.source, *PROBE, "pour", path.address, port, seconds)
         got = json.loads(sink.communicate(timeout=60)[0])
     figures = {"tcp": float(got["bytes"] * 8 / got["seconds"] / 1e9)}
     if path.workers:

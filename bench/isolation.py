@@ -34,7 +34,9 @@ from tests.support.releases import PREVIOUS, released_weave
 from tests.support.waiting import eventually
 
 CONTAINER_COUNTS = sized((3, 300), smallest=(3, 4))
-STREAMS, RUNS = sized((6, 12), smallest=(1, 1))
+STREAMS, RUNS = sized((40, 12), smallest=(1, 1))
+STREAM_SECONDS = "0.3"
+"""A shared machine's speed varies by a third within seconds. Many short turns cancel that; a few long ones do not."""
 THROUGHPUT_TARGET, RUN_TARGET = 0.95, 1.05
 PUBLISHED_PORT, EXPORTED_PORT = "5501", "5502"
 OVERLAY = "overlay with a policy"
@@ -74,7 +76,7 @@ class Deployment:
     def throughput(self, path: str) -> float:
         """Return the Gbit/s of one TCP stream."""
         source, target, address, port = self._paths[path]
-        return tcp_figures(Network(path, source, target, address, cables=()), port)["tcp"]
+        return tcp_figures(Network(path, source, target, address, cables=()), port, STREAM_SECONDS)["tcp"]
 
     def run_ms(self) -> float:
         """Return the time from `docker run` to the removal of its container, which exits at once."""
