@@ -126,7 +126,7 @@ def responses(host: ConnectedHost) -> Iterator[tuple[str, str, set[str] | None]]
     upstream = SimpleNamespace(outcomes=Counter())
     for client, querier in queriers.items():
         # Without servers, a query that the relay would forward fails.
-        relay = SimpleNamespace(querier=querier, is_removed=False, servers=(), upstream=upstream)
+        relay = SimpleNamespace(querier=querier, is_removed=False, is_confined=False, servers=(), upstream=upstream)
         for name, query in QUERIES.items():
             result = result_of(resolver.answer_or_relay(relay, query, FakeClient()))
             addresses = None if result == "SERVFAIL" else set(result.split()) - {"NXDOMAIN"}
