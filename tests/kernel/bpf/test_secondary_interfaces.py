@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import socket
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 import pytest
@@ -30,6 +30,7 @@ from core.kernel.policy_objects import (
 from core.kernel.scope import Part
 from datapath.bpf.secondary_interfaces import SecondaryInterfaces
 from datapath.monitor import Monitor
+from datapath.netlink.interfaces import Interface
 from sim.world.kernel import FakeKernel
 from tests.kernel.bridged_container import (
     ARRIVED_S,
@@ -298,7 +299,8 @@ def test_container_keeps_the_dns_servers_of_its_start(host: BridgedHost, monkeyp
 
 
 @pytest.mark.parametrize(
-    ("is_published", "block"), [(True, "127.0.0.1/32"), (True, "192.0.2.0/24"), (False, "192.0.2.0/24")]
+    ("is_published", "block"),
+    [(True, "127.0.0.1/32"), (True, "172.16.0.0/12"), (True, "192.0.2.0/24"), (False, "192.0.2.0/24")],
 )
 def test_published_port_opens_a_flow_only_to_a_peer_that_it_admits(
     host: BridgedHost, is_published: bool, block: str
@@ -362,6 +364,25 @@ def test_neighbours_new_pair_is_reported_and_gets_its_class(host: BridgedHost) -
 
     assert host.execute(Verb.CHANGE, replace(proxy.port, bridge_addresses=())) == Done()
     assert_sends(proxy, site, site.address, arrives=False)
+
+
+def test_running_flow_ends_when_a_neighbour_loses_its_address(
+    host: BridgedHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site, proxy, sources = host.container(), host.container(), host.driver._programs.bridge_sources
+    site.enforce(admit_neighbour(host, proxy, 53), NO_SET, egress=False)
+    set_sources = sources.set
+
+    def set_after_a_datagram(primary: Interface, addresses: Sequence[str]) -> bool:
+        client.sendto(b"x", own.getsockname())
+        assert receives(own, is_expected=True)
+        return set_sources(primary, addresses)
+
+    with bound(site, site.address, PORT) as own, bound(proxy, proxy.address) as client:
+        monkeypatch.setattr(sources, "set", set_after_a_datagram)
+        assert host.execute(Verb.CHANGE, replace(proxy.port, bridge_addresses=())) == Done()
+        client.sendto(b"x", own.getsockname())
+        assert not receives(own, is_expected=False)
 
 
 def test_next_agent_inherits_the_coverage_and_reset_removes_it(host: BridgedHost) -> None:
