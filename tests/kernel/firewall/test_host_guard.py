@@ -195,6 +195,12 @@ def test_address_added_by_hand_opens_its_own_named_network_until_it_is_removed(s
     assert site.reached_from(NAMED) == ONLY_IMPORT
 
 
+def test_address_added_by_hand_does_not_open_a_named_network_in_which_the_host_serves(site: Site) -> None:
+    ip(site.host, "addr add 10.61.220.1/22 dev weave")
+    site.apply(replace(EXPOSED, closed=EXPOSED.guarded))
+    assert site.reached_from(NAMED) == ONLY_IMPORT
+
+
 def test_any_subnets_are_read_back_and_a_saved_table_loads_without_the_bridge(site: Site) -> None:
     adjacent = tuple(sorted(f"10.48.{4 * number}.0/22" for number in range(64)))
     rules = replace(EXPOSED, guarded=adjacent, unexposed=("10.2.0.7/32", "10.2.0.8/31", "fd00::1/128"))
