@@ -106,6 +106,11 @@ def marked_ipv6(source: str, destination: str, hop_limit: int = 64) -> bytes:
     return _ipv6(source, destination, socket.IPPROTO_NONE, hop_limit, b"MARK")
 
 
+def marked_discovery(kind: int) -> bytes:
+    """Return an ICMPv6 message of this type, with the size and hop limit of a neighbour solicitation."""
+    return _ipv6("fe80::7", ALL_NODES, ICMPV6, 255, bytes((kind,)) + b"MARK".rjust(23, b"\0"))
+
+
 def reaches(client: Namespace, server: Namespace, address: str, *, is_expected: bool = True) -> bool:
     """Return whether a datagram arrives. The expectation only chooses how long to wait."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -27,6 +27,7 @@ from tests.kernel.gateway_world import (
     GatewayHost,
     arp_request,
     capture,
+    marked_discovery,
     marked_ipv4,
     marked_ipv6,
     neighbour,
@@ -36,6 +37,7 @@ from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [pytest.mark.quick, NEEDS_PRIVILEGES]
 OTHER_MAC = "02:00:00:00:12:34"
+ROUTER_ADVERTISEMENT, NEIGHBOUR_SOLICITATION, REDIRECT = 134, 135, 137
 
 
 @pytest.fixture
@@ -134,6 +136,24 @@ def test_container_can_reply_to_one_that_the_firewall_has_let_through(shop: Cont
     ip(blog, f"neighbour add {shop.address} lladdr {shop.mac} dev eth0")
     assert reaches(blog, shop, shop.address)
     assert reaches(shop, blog, blog.address)
+
+
+def test_icmp_between_ports_lets_no_arp_follow(shop: Container) -> None:
+    """The firewall accepts an ICMP error about any connection, so that proves nothing about its sender."""
+    blog = shop.host.container()
+    ip(blog, f"neighbour add {shop.address} lladdr {shop.mac} dev eth0")
+    with capture(shop, "eth0") as frames:
+        with blog.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP)) as sock:
+            sock.sendto(bytes(8) + b"ICMP", (shop.address, 0))
+        blog.send(ARP, arp_request(blog.mac, blog.address, shop.address) + b"MARK")
+    assert [frame[-4:] for frame in frames if frame.endswith((b"ICMP", b"MARK"))] == [b"ICMP"]
+
+
+def test_host_gets_no_router_advertisement_or_redirect(shop: Container, blog: Container) -> None:
+    with capture(shop.host, BRIDGE, int(IPV6, 16)) as frames:
+        for kind in (ROUTER_ADVERTISEMENT, NEIGHBOUR_SOLICITATION, REDIRECT):
+            blog.send(IPV6, marked_discovery(kind), to=GATEWAY_MAC)
+    assert [frame[54] for frame in frames if b"MARK" in frame] == [NEIGHBOUR_SOLICITATION]
 
 
 def test_container_gets_neither_ipv6_from_another_nor_what_the_bridge_floods(shop: Container) -> None:
