@@ -9,6 +9,7 @@ import pytest
 
 from core.facts.types import ReleasedRecord
 from core.ipam.allocation import released_addresses
+from core.ipam.removal.unreachable_peers import HELD_LINKS_MS
 from core.ipam.slots import HOLDER, SLOT_SIZE
 from sim.actions import ApplyPolicyYaml, HostIndex, Kill, Pause, Start
 from sim.checks.expectations import check_expectation
@@ -127,6 +128,16 @@ def test_release_before_the_failure_is_noticed_counts() -> None:
     assert shop.links(A) == 1
     shop.wait(60_000)
     assert shop.start("worker") != shop.web
+
+
+def test_second_release_of_an_address_renews_its_record() -> None:
+    shop = Shop("shop")
+    shop.stop("web")
+    shop.wait(2 * HELD_LINKS_MS - 10_000)
+    assert (shop.records(), shop.start("next")) == (1, shop.web)
+    shop.stop("next")
+    shop.wait(20_000)
+    assert shop.records() == 1, "a host that has missed this release may not have been noticed yet"
 
 
 @ON_BOTH_KINDS
