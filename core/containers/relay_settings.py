@@ -143,6 +143,7 @@ def _private_names(endpoints: tuple[Endpoint, ...], networks: Networks) -> Itera
             # A name that the same container has on a network with a relay may have replicas on other hosts.
             spanning = [name for others in relayed if ident in others for name in others[ident].names]
             yield from ((name, member) for name in member.names if name not in spanning or name == member.name)
+            yield from ((f"{name}.{endpoint.network.lower()}", member) for name in member.names)
 
 
 def _memberships(container: Container) -> Iterator[tuple[str, Member]]:

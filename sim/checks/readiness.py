@@ -84,6 +84,7 @@ def _derived_differences(simulation: Simulation, host: Host, replica: Replica, i
         others = simulation.docker.on_networks(host).values()
         private = {other.name: () for other in others if other.endpoints[-1].network == BRIDGE}
         private |= dict.fromkeys((NEIGHBOUR, PRIVATE_NAME), (NEIGHBOUR_ADDRESS,))
+        private |= {f"{name}.{BRIDGE}": addresses for name, addresses in private.items()}
     network = item.endpoints[0].network if item.endpoints[0].is_named else ""
     aliases = (f"{it}." if "." in it and not network else dns_name(it, network) for it in item.endpoints[0].aliases)
     own = (dns_name(name, network) for name in (item.id, item.name, item.service) if name)

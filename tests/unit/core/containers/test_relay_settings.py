@@ -25,7 +25,9 @@ def app(*others: Endpoint, **fields: Any) -> tuple[DockerHost, tuple[Endpoint, .
 
 
 def private_names(host: DockerHost) -> dict[str, tuple[str, ...]]:
-    return {name: addresses for name, addresses in host.relays[HOLDER].private_names if name != "name-app"}
+    """Return those without a network's name, except the container's own."""
+    names = host.relays[HOLDER].private_names
+    return {name: addresses for name, addresses in names if name != "name-app" and not name.endswith(".back")}
 
 
 def test_relay_has_the_addresses_of_all_networks_with_relays_and_ends_with_its_attachment() -> None:
@@ -60,6 +62,13 @@ def test_service_that_is_also_on_our_network_spans_hosts() -> None:
     host.describe("db", endpoints=(DB,))
     host.describe("db", endpoints=(DB, host.plug("endpoint-db", "10.32.0.2/24", aliases=("db",))))
     assert list(private_names(host)) == ["name-db"]
+
+
+def test_names_with_their_local_network_are_private_so_that_they_resolve_without_docker() -> None:
+    host, _ = app(BACK)
+    host.describe("db", endpoints=(DB, host.plug("endpoint-db", "10.32.0.2/24", aliases=("db",))))
+    names = dict(host.relays[HOLDER].private_names)
+    assert names["db.back"] == names["name-db.back"] == ("172.18.0.2",)
 
 
 def test_only_links_with_another_alias_are_private() -> None:
