@@ -17,6 +17,7 @@ from adapters.shared import agent_process
 from adapters.tools.lab import kernel as lab_kernel
 from adapters.tools.lab.file import parse
 from adapters.tools.lab.hosts import Lab, peer_name
+from tests.kernel.agents.spoofed_frames import BROADCAST_MAC, IPV4, MARK_SIZE, ethernet, packet
 from tests.kernel.hostile_world import SLEEVE_PORT, VXLAN_PORT, NamespaceThread, World, datagrams, vxlan
 from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -34,6 +35,7 @@ RECONNECT_S = 120.0
 ATTEMPTS_MAX = 6
 """The most connection attempts of a refused host in `WATCH_S`: one at once, then a backoff from 2 s with 50% jitter."""
 WATCH_S = 6.0
+MARKER = b"injected".ljust(MARK_SIZE, b"!")[:MARK_SIZE]
 
 
 @dataclass(slots=True)
@@ -86,12 +88,14 @@ def encrypted() -> Iterator[World]:
 def inject(world: World) -> int:
     """Send VXLAN to A with B's spoofed address, and return how many frames reached A's container."""
     sniffer = world.container_a.sniff("ethwe")
-    frame = b"\xff" * 6 + b"\x02\0\0\0\x07\x07\x88\xb6" + b"injected" + bytes(60)
+    # Subnet isolation passes a packet that seems to come from the container's neighbour.
+    body = packet(world.addresses["b"], world.addresses["a"]) + MARKER
+    frame = ethernet("02:00:00:00:07:07", BROADCAST_MAC, IPV4, body)
     with world.attacker.udp_socket(world.b, SLEEVE_PORT) as sock:
         for source, target in itertools.product(world.short_ids, (0, *world.short_ids)):
             sock.sendto(vxlan(frame, source=source, target=target), (world.target, VXLAN_PORT))
     time.sleep(0.2)
-    count = sum(b"injected" in received for received in sniffer.frames())
+    count = sum(MARKER in received for received in sniffer.frames())
     sniffer.close()
     return count
 
