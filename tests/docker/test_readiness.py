@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -111,7 +110,7 @@ def test_doctor_reports_a_service_with_a_named_volume_on_two_hosts(hosts: Hosts)
     assert "service web" not in report
 
 
-def test_policy_warning_names_exactly_the_containers_with_a_second_interface(hosts: Hosts) -> None:
+def test_deny_all_policy_closes_the_outside_with_and_without_a_second_interface(hosts: Hosts) -> None:
     one, _ = hosts
     one.run("docker network create --internal --driver weavemesh --ipam-driver weavemesh --subnet 10.40.1.0/24 closed")
     for name, run in {
@@ -124,12 +123,7 @@ def test_policy_warning_names_exactly_the_containers_with_a_second_interface(hos
         has_gateway = "default" in one.run(f"docker exec {name} ip route")
         assert has_gateway == (name in ("plugged", "proxied"))
 
-    def named() -> set[str]:
-        output = one.run(f"echo '{DENY_ALL}' | weave policy apply -")
-        return set("".join(re.findall(r"stay open for (.*); to cover them", output)).split(", "))
-
-    expected = {"plugged on Docker's bridge docker_gwbridge", "proxied on Docker's bridge docker0"}
-    eventually(lambda: named() == expected)
-    verdicts = one.run("for name in plugged proxied internal alone; do weave why $name 192.0.2.1:80 | head -1; done")
-    assert [line.split(":")[0] for line in verdicts.splitlines()] == ["allowed", "allowed", "denied", "denied"]
+    one.run(f"echo '{DENY_ALL}' | weave policy apply -")
+    why = "for name in plugged proxied internal alone; do weave why $name 192.0.2.1:80 | head -1; done"
+    eventually(lambda: [line.split(":")[0] for line in one.run(why).splitlines()] == ["denied"] * 4)
     one.run("weave policy rm deny-all")

@@ -114,8 +114,8 @@ def _check_messages(host1: Shell, host2: Shell, token: str) -> None:
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
     assert host1.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml 2>/dev/null") == ""
     assert re.fullmatch(
-        r"the policy default/a is unchanged\s+default/a selects web\n(?s:.*)"
-        r"external traffic stay open for web on (?s:.*)\nenforced on \d of 2 hosts.*",
+        r"the policy default/a is unchanged\s+default/a selects web\n"
+        r"  incoming: it allows nothing\n(?s:.*)\nenforced on \d of 2 hosts.*",
         host1.run_on_terminal("weave policy apply a.yaml"),
     )
     stopped = host1.run_on_terminal("weave stop")
