@@ -15,9 +15,11 @@ from tests.plain_switch.host_rules import IP
 from tests.plain_switch.layout import (
     CONTAINERS,
     ENDS,
+    EXPORTS,
     EXPOSED,
     PORTS,
     VERSIONS,
+    Port,
     address_of,
     addresses_of,
     containers_on,
@@ -105,9 +107,26 @@ def _opener_chains(host: str, policy: Policy, version: int, opener: Opener) -> s
   chain ingress-{name} {{
     {lines(ingress)}
   }}
-  chain opened-by-{name} {{
+  chain egress-{name} {{
     {lines(egress)}
+  }}
+  chain opened-by-{name} {{
+    {lines(_exported_port_rules(host, policy, version, opener))}
+    goto egress-{name}
   }}"""
+
+
+def _exported_port_rules(host: str, policy: Policy, version: int, opener: Opener) -> Iterator[str]:
+    """An exported UDP port opens a flow only to a peer that its ingress rules admit there."""
+    ip, name = IP[version], opener.direction
+    peer = f"ct reply {ip} {'saddr' if name == 'original' else 'daddr'}"
+    port = f"ct {name} proto-src"
+    exported = (container for container in _selected(host, policy) if container in EXPORTS)
+    for address in (address for container in exported for address in addresses_of(container, version)):
+        is_served = f"meta l4proto udp ct {name} {ip} saddr {address} {port} {PORTS[Port.SERVER][0]}"
+        rules = policy.ingress and tuple(rule for rule in policy.ingress if rule.protocol in ("", "udp"))
+        yield from (f"{is_served} {match} goto egress-{name}" for match in _matches(rules, version, peer, port))
+        yield f"{is_served} return"
 
 
 def _bridge_table(host: str, policy: Policy) -> str:
