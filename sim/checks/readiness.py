@@ -81,10 +81,11 @@ def _derived_differences(simulation: Simulation, host: Host, replica: Replica, i
     names = sorted({record.name: None for _, record in facts.of(me, NameRecord) if record.container == holder})
     private: dict[str, tuple[str, ...]] = {}
     if len(item.endpoints) > 1:
-        others = simulation.docker.on_networks(host).values()
-        private = {other.name: () for other in others if other.endpoints[-1].network == BRIDGE}
+        others = [it for it in simulation.docker.on_networks(host).values() if it.endpoints[-1].network == BRIDGE]
+        private = {other.name: () for other in others}
         private |= dict.fromkeys((NEIGHBOUR, PRIVATE_NAME), (NEIGHBOUR_ADDRESS,))
         private |= {f"{name}.{BRIDGE}": addresses for name, addresses in private.items()}
+        private |= {f"{other.hostname.name}.{BRIDGE}": () for other in others if other.hostname.name}
     network = item.endpoints[0].network if item.endpoints[0].is_named else ""
     aliases = (f"{it}." if "." in it and not network else dns_name(it, network) for it in item.endpoints[0].aliases)
     own = (dns_name(name, network) for name in (item.id, item.name, item.service) if name)
