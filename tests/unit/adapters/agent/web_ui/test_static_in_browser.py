@@ -323,7 +323,7 @@ def test_lost_host_marks_its_project_and_its_export(
     await_text(browser, "health", "shop is down")
     assert {"shop-db-1", "✕ door :8080"} <= red_texts(browser)
     command = navigate(browser, "service=door").wait_for("document.querySelector('#details .command')?.innerText")
-    assert command == "weave service export door 8080/tcp --to web:80 --network shop_default"
+    assert command == "weave service export door 8080/tcp --to web:80 --network shop_default --masquerade"
 
 
 def test_stopped_project_is_no_failure(browser: Browser, shop: MappedShop, pictures: list[Picture]) -> None:
