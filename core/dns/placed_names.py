@@ -7,7 +7,7 @@ abandoned database when its host returns. For the same reason, a nickname that m
 
 from __future__ import annotations
 
-from core.containers.declared import hosts_by_name, placed_pairs, project_records
+from core.compose.declared import hosts_by_name, placed_pairs, project_records
 from core.context import Context
 from core.facts.derived import Memo
 from core.facts.types import ProjectRecord

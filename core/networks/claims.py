@@ -28,7 +28,7 @@ FOREIGN = ""
 """The network of the subnets that users have chosen in the range. A network that overlaps one would not be isolated."""
 
 
-class Claim(NamedTuple):
+class AddressClaim(NamedTuple):
     """One address of one attachment."""
 
     peer: PeerName
@@ -88,7 +88,7 @@ class Claims:
             return min(own, key=lambda subnet: (is_taken(subnet), subnet))
         return next(filterfalse(is_taken, candidates(self.range, network)), None)
 
-    def current(self) -> list[Claim]:
+    def current(self) -> list[AddressClaim]:
         """Return the claims that count, in no particular order. O(claims)."""
         ignored, has_networks = self._ignored(), any(name != FOREIGN for name, _ in self._by_use)
         return [claim for claim in self._claims if claim.peer not in ignored] if has_networks else []
@@ -104,10 +104,10 @@ class Claims:
                 subnets.setdefault(network, []).append(subnet)
         return subnets
 
-    def _claims_of(self, peer: PeerName, key: str, record: AttachmentRecord) -> list[Claim]:
+    def _claims_of(self, peer: PeerName, key: str, record: AttachmentRecord) -> list[AddressClaim]:
         # Any subnet of a network's size may be that of a network from an earlier range.
         return [
-            Claim(peer, read_attachment_key(key)[0], record.network, cidr, record.at_ms)
+            AddressClaim(peer, read_attachment_key(key)[0], record.network, cidr, record.at_ms)
             for cidr in map(cidr_of, record.addresses)
             if record.network or cidr.prefix == NETWORK_PREFIX or overlaps(cidr.subnet, self.range)
         ]

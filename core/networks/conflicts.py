@@ -14,7 +14,7 @@ from core.defaults import ENDPOINT, SHORT_ID_SIZE
 from core.facts.types import ContainerRecord
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
-from core.networks.claims import Claim
+from core.networks.claims import AddressClaim
 from core.types import address_text
 from core.wording.lists import abridged
 from core.wording.peer_names import PeerLabels
@@ -24,7 +24,7 @@ SHOWN_MAX = 5
 """Containers that one message names."""
 
 
-def conflicts(context: Context, claims: Sequence[Claim]) -> Iterator[ReportedProblem]:
+def conflicts(context: Context, claims: Sequence[AddressClaim]) -> Iterator[ReportedProblem]:
     """Yield all conflicts among the claims that count. O(claims and containers)."""
     if not claims:
         return
@@ -67,27 +67,27 @@ class _Names(NamedTuple):
     records: Mapping[tuple[str, str], ContainerRecord]
     labels: PeerLabels
 
-    def owners(self, claims: Sequence[Claim]) -> str:
+    def owners(self, claims: Sequence[AddressClaim]) -> str:
         """Name the Compose projects of containers, and the containers that have none."""
         by_project = _grouped(claims, self._project)
         parts = [f"the project {project}" for project in sorted(by_project) if project]
         return " and ".join((*parts, *([self.containers(by_project[""])] if "" in by_project else [])))
 
-    def containers(self, claims: Sequence[Claim]) -> str:
+    def containers(self, claims: Sequence[AddressClaim]) -> str:
         names = [f"{self._name(claim)} on {self.labels.of(claim.peer)}" for claim in claims]
         return abridged(names, SHOWN_MAX, separator=" and ")
 
-    def _project(self, claim: Claim) -> str:
+    def _project(self, claim: AddressClaim) -> str:
         record = self.records.get((claim.peer, claim.holder))
         return "" if record is None else record.project
 
-    def _name(self, claim: Claim) -> str:
+    def _name(self, claim: AddressClaim) -> str:
         record = self.records.get((claim.peer, claim.holder))
         return claim.holder.removeprefix(ENDPOINT)[:SHORT_ID_SIZE] if record is None else record.name
 
 
-def _grouped(claims: Sequence[Claim], key: Callable[[Claim], K]) -> dict[K, list[Claim]]:
-    groups: dict[K, list[Claim]] = {}
+def _grouped(claims: Sequence[AddressClaim], key: Callable[[AddressClaim], K]) -> dict[K, list[AddressClaim]]:
+    groups: dict[K, list[AddressClaim]] = {}
     for claim in claims:
         groups.setdefault(key(claim), []).append(claim)
     return groups

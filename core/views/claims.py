@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from core.containers.claim_facts import claims_by_project
-from core.containers.claims import Claim, in_force
+from core.compose.claim_facts import claims_by_project
+from core.compose.claims import DataClaim, in_force
 from core.facts.index import FactIndex
 
 Item = dict[str, Any]  # JSON of any kind
@@ -42,9 +42,9 @@ def claim_items(facts: FactIndex) -> list[Item]:
     return items
 
 
-def claim_of(item: Mapping[str, Any]) -> Claim:
+def claim_of(item: Mapping[str, Any]) -> DataClaim:
     """Return the claim that an item describes."""
     values: Item = {
         field: tuple(item[key]) if isinstance(item[key], list) else item[key] for field, key in KEYS.items()
     }
-    return Claim(**values)
+    return DataClaim(**values)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from core.containers.claim_facts import claims_in_force
+from core.compose.claim_facts import claims_in_force
 from core.effects import Refusal
 from core.ipam.address_range import amount
 from core.ipam.removal.quorum import has_left, required_voters

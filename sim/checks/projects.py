@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from core.containers.declared import project_records
+from core.compose.declared import project_records
 from core.containers.description import Declaration
 from core.containers.index import by_holder
 from core.dns.records import is_in_network, zone_key

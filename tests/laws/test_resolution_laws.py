@@ -23,7 +23,7 @@ from core.dns.queriers import LocalContainers, Querier, RelayClient, Subnets
 from core.dns.served_names import ServedNames
 from core.types import address_text
 from tests.unit.adapters.dns_server.in_process import FakeClient, question, result_of
-from tests.unit.core.containers.compose_hosts import RANGE, ComposeHosts, ConnectedHost
+from tests.unit.core.compose.compose_hosts import RANGE, ComposeHosts, ConnectedHost
 
 NAMED, BRIDGE = ("back", "proxy"), "bridge:private"
 NAMES = ("db", "web", "sql", "shop-db-1", "blog-web-1", "sql.example", "db.back", "sql.proxy", "db.weave.local")

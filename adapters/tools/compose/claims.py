@@ -1,4 +1,4 @@
-"""Compares a placement with the claims to data (`core.containers.claims`), and derives this host's. It performs no I/O.
+"""Compares a placement with the claims to data (`core.compose.claims`), and derives this host's. It performs no I/O.
 
 A service may start here if no claim is in force, or if this host's stands and its storage is intact.
 """
@@ -11,8 +11,8 @@ from adapters.tools.compose.data import Kind, Storage
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Applied
 from adapters.tools.compose.whereabouts import Whereabouts
-from core.containers.claimed_storage import is_path
-from core.containers.claims import Claim, next_generation, replacing
+from core.compose.claimed_storage import is_path
+from core.compose.claims import DataClaim, next_generation, replacing
 from core.containers.description import ClaimedService
 
 
@@ -26,7 +26,7 @@ class Taking:
         self._own = [claim for claim in evidence.claims if claim.peer == situation.my_peer]
         self._others = [claim for claim in evidence.claims if claim.peer != situation.my_peer]
 
-    def rivals(self) -> list[Claim]:
+    def rivals(self) -> list[DataClaim]:
         """Return the other hosts' claims to the data that the service would start without."""
         in_force = (claim for claim in self._others if claim.has_data)
         return list(filter(self._disputes if self._own else self._precedes, in_force))
@@ -68,7 +68,7 @@ class Taking:
             storage=tuple(storage),
         )
 
-    def _precedes(self, claim: Claim) -> bool:
+    def _precedes(self, claim: DataClaim) -> bool:
         """Judge another host's claim on a host that has none."""
         evidence, me = self._evidence, self._situation.me
         if claim.host in self._hosts and claim.has_replica_on(me):
@@ -76,7 +76,7 @@ class Taking:
         is_conversion = me in evidence.running and self._situation.applied is None
         return not (is_conversion and self._is_unrelated(claim))
 
-    def _disputes(self, claim: Claim) -> bool:
+    def _disputes(self, claim: DataClaim) -> bool:
         """Both claims stand after runs that did not see each other, or after a move that only the placements show."""
         evidence = self._evidence
         if claim.host in self._hosts or self._is_dropped(claim) or not self._shares_a_host(claim):
@@ -87,7 +87,7 @@ class Taking:
         is_settled = is_known and self._situation.me in evidence.running
         return claim.host in self._connected and not claim.is_given_away and not is_settled
 
-    def _superseded(self) -> Iterator[Claim]:
+    def _superseded(self) -> Iterator[DataClaim]:
         """Yield the other hosts' claims that this one replaces."""
         rivals = self.rivals()
         for claim in (claim for claim in self._others if claim.host not in self._hosts):
@@ -99,16 +99,16 @@ class Taking:
             if is_superseded:
                 yield claim
 
-    def _is_dropped(self, claim: Claim) -> bool:
+    def _is_dropped(self, claim: DataClaim) -> bool:
         """Return whether a claim is that of a former replica, or of a host that an earlier run has overruled."""
         evidence = self._evidence
         is_replica = {claim.host, self._situation.me} <= evidence.placed
         return is_replica or (claim.host in evidence.overruled and not claim.generation)
 
-    def _is_unrelated(self, claim: Claim) -> bool:
+    def _is_unrelated(self, claim: DataClaim) -> bool:
         return claim.host in self._connected and not self._shares_a_host(claim)
 
-    def _shares_a_host(self, claim: Claim) -> bool:
+    def _shares_a_host(self, claim: DataClaim) -> bool:
         """A host has only one project of a name, so two placements that name the same host are of the same project."""
         return any(host in self._named for host in (claim.host, *claim.named))
 
@@ -117,7 +117,7 @@ class Taking:
         has_doubts = any(claim.missing for claim in self._own) or bool(self.lost_storage())
         return is_standing and before.storage == tuple(storage) and not has_doubts
 
-    def _lost_of(self, claim: Claim) -> list[str]:
+    def _lost_of(self, claim: DataClaim) -> list[str]:
         evidence, storage = self._evidence, self._named_storage()
         absent = [it.identity for it in storage if not it.is_here and not self._is_unmodified_file(it.identity)]
         gone = [identity for identity in claim.used if identity in claim.missing or identity in absent]

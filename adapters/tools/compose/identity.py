@@ -17,7 +17,7 @@ from dataclasses import replace
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.situation import Host, Replicas, Situation
 from adapters.tools.compose.stored import PEER_NAME, Applied, DataRecord, Peers, Stored
-from core.containers.claims import Claim
+from core.compose.claims import DataClaim
 from core.types import PeerName
 
 PEER_SUFFIX = re.compile(rf" \({PEER_NAME}\)$")
@@ -143,12 +143,12 @@ def _former_selves(applied: Applied, own_peers: Peers, replicas: Replicas, situa
     return [replica.host for replica in every if has_rejoined and replica.peer == recorded]
 
 
-def _with_own_file(project: str, situation: Situation) -> list[Claim]:
+def _with_own_file(project: str, situation: Situation) -> list[DataClaim]:
     """Return the network's claims, with those in this host's file that its agent has not published yet."""
     by_id = {claim.id: claim for claim in situation.claims}
     applied = situation.applied
     for claimed in (it for it in situation.claimed if it.peer == situation.my_peer):
-        claim = Claim(situation.me, project=project, service=claimed.service, peer=PeerName(claimed.peer))
+        claim = DataClaim(situation.me, project=project, service=claimed.service, peer=PeerName(claimed.peer))
         if claim.id not in by_id or by_id[claim.id].generation < claimed.generation:
             by_id[claim.id] = replace(
                 claim,
@@ -161,7 +161,7 @@ def _with_own_file(project: str, situation: Situation) -> list[Claim]:
     return list(by_id.values())
 
 
-def _translated_claim(claim: Claim, names: _Names) -> Claim:
+def _translated_claim(claim: DataClaim, names: _Names) -> DataClaim:
     """Only the claim's own host has a recorded peer name. The other nicknames mean those that have them now."""
     today = names.of(claim.host, claim.peer)
     return replace(claim, host=today, placed_on=tuple(_translated_hosts(claim.placed_on, {claim.host: today})))

@@ -18,8 +18,8 @@ from adapters.tools.compose.placement import hosts_in, place, services_in
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.situation import RUNNING, Replica, Situation
 from adapters.tools.compose.stored import DataRecord, Placement
-from core.containers.claimed_storage import is_path
-from core.containers.claims import Claim, standing
+from core.compose.claimed_storage import is_path
+from core.compose.claims import DataClaim, standing
 
 DEPARTED_MAX = 64
 """How many services that have left the file keep their `DataRecord`."""
@@ -44,7 +44,7 @@ class Whereabouts:
     """The other hosts whose containers this host's last run has accepted as not in use."""
     has_files_here: bool
     """It is new to this host's placement, but a volume or the files of a directory show that it may have run here."""
-    claims: tuple[Claim, ...] = ()
+    claims: tuple[DataClaim, ...] = ()
     """Those that stand, under its present name or a former one."""
 
     @property
@@ -112,13 +112,13 @@ def data_records(
 
 def _claims(
     project: Project, service: str, former_names: Sequence[str], storage: Sequence[Storage], situation: Situation
-) -> tuple[Claim, ...]:
+) -> tuple[DataClaim, ...]:
     """Return the standing claims to a service's data. It may have been renamed on a host that has vanished since."""
     claims = standing(situation.claims)
     is_new = all(claim.service != service for claim in claims)
     names = {_name_on_any_host(item.identity) for item in storage}
 
-    def is_predecessor(claim: Claim) -> bool:
+    def is_predecessor(claim: DataClaim) -> bool:
         if claim.service in project.services or project.is_partial:
             return False
         if not claim.storage:

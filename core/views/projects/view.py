@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from core.containers.claim_facts import claims_by_project
-from core.containers.claims import Claim
-from core.containers.declared import project_records
+from core.compose.claim_facts import claims_by_project
+from core.compose.claims import DataClaim
+from core.compose.declared import project_records
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
 from core.health.diagnostic import ReportedProblem, warning
@@ -112,7 +112,7 @@ class _Judge:
         replicas: Replicas,
         placements: Placements,
         domain: str,
-        claims: Sequence[Claim],
+        claims: Sequence[DataClaim],
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._domain = domain

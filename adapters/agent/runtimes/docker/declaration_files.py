@@ -17,7 +17,7 @@ from pathlib import Path
 from adapters.agent.runtimes.docker.older_claims import FILE_SIZE_MAX, older_claims
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared import declaration_line
-from core.containers.claimed_storage import is_path, source_of
+from core.compose.claimed_storage import is_path, source_of
 from core.containers.description import Declaration
 from core.defaults import COMPOSE_DIRECTORY
 from core.events import ProjectsDeclared

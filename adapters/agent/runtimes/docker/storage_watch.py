@@ -1,4 +1,4 @@
-"""Watches the volumes and paths that this host has claimed, for `core.containers.claimed_storage`.
+"""Watches the volumes and paths that this host has claimed, for `core.compose.claimed_storage`.
 
 Volumes are listed once for each connection to Docker, and then followed by their events alone. A later list could show
 that a volume is gone before its event does, and a deliberate deletion would look like a loss.
@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.storage import GENERATED_NAME, PLACEHOLDERS
-from core.containers.claimed_storage import source_of
+from core.compose.claimed_storage import source_of
 from core.containers.description import ANONYMOUS, Sighting
 
 REMEMBERED_MAX = 4096

@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from core.containers.claim_facts import claims_in_force
+from core.compose.claim_facts import claims_in_force
 from core.facts.keys import container_key, data_key, inventory_key, project_key
 from core.facts.old_records import containers_with_jobs
 from core.facts.types import DataClaimRecord, InventoryRecord, ServiceRecord, parse, put

@@ -6,14 +6,14 @@ from dataclasses import replace
 
 import pytest
 
-from core.containers.claim_facts import change_for
-from core.containers.claims import Claim
+from core.compose.claim_facts import change_for
+from core.compose.claims import DataClaim
 from core.effects import Refusal
 from core.events import ServiceSet
 from core.services.status import EndpointStatus
 from core.types import Address, Instant, PeerName
 from core.views.departure_preview import LINES_MAX, DeparturePreview, removal_preview, reset_preview
-from tests.unit.core.containers.compose_hosts import ConnectedHost
+from tests.unit.core.compose.compose_hosts import ConnectedHost
 from tests.unit.core.playbook import HIGH, LOW
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
@@ -68,7 +68,9 @@ def test_the_data_and_containers_of_other_hosts_are_not_listed() -> None:
 def test_data_is_named_although_its_container_is_gone() -> None:
     shop = PlacedShop()
     shop.disconnect()
-    claim = Claim("home", project="shop", service="db", peer=HIGH, generation=1, has_data=True, storage=("shop_data",))
+    claim = DataClaim(
+        "home", project="shop", service="db", peer=HIGH, generation=1, has_data=True, storage=("shop_data",)
+    )
     shop.vps.replica.facts.preview(change_for(claim))
     assert "the data of shop/db stays on home: shop_data" in items(removal_of_home(shop))
 

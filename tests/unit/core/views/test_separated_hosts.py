@@ -12,7 +12,7 @@ from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.types import Instant, PeerName
 from core.views.problem_list import all_problems
-from tests.unit.core.containers.compose_hosts import ComposeHosts
+from tests.unit.core.compose.compose_hosts import ComposeHosts
 from tests.unit.core.contexts import context_of, publish
 from tests.unit.core.playbook import HIGH, LOW, ME
 

@@ -15,7 +15,7 @@ from adapters.tools.compose import agent
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.risks import refusal
-from core.containers.claims import Claim
+from core.compose.claims import DataClaim
 from tests.unit.adapters.tools.compose.situations import (
     NAMED,
     PATHS,
@@ -33,9 +33,11 @@ from tests.unit.adapters.tools.compose.situations import (
 GONE = "7e:00:00:00:00:99"
 
 
-def claim(host: str, *named: str, **fields: object) -> Claim:
+def claim(host: str, *named: str, **fields: object) -> DataClaim:
     """Return a claim to the volume of `db`, by default that of a placement which names only its own host."""
-    usual = Claim(host, 1, project="shop", service="db", peer=PEERS.get(host, GONE), has_data=True, placed_on=(host,))
+    usual = DataClaim(
+        host, 1, project="shop", service="db", peer=PEERS.get(host, GONE), has_data=True, placed_on=(host,)
+    )
     return replace(usual, **{"named": (host, *named), "storage": ("shop_data",), "used": ("shop_data",), **fields})
 
 
@@ -72,7 +74,9 @@ def test_a_claim_without_data_refuses_nothing(fields: dict) -> None:
     ("words", "other", "expected"),
     [("a b=", claim("b"), [PEERS["b"]]), ("a", claim("b"), []), ("a", claim("lost"), [GONE])],
 )
-def test_force_replaces_all_claims_but_that_of_an_unrelated_project(words: str, other: Claim, expected: list) -> None:
+def test_force_replaces_all_claims_but_that_of_an_unrelated_project(
+    words: str, other: DataClaim, expected: list
+) -> None:
     first = plan(words, claims=[other])
     assert first.risks
     assert replaced(first) == expected

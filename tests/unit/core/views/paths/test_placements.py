@@ -14,7 +14,7 @@ from core.facts.keys import underlay_key
 from core.facts.types import UnderlayRecord
 from core.kernel.plan import EXPOSED
 from core.views.paths.interface_checks import SUBNET_PARTS_MAX
-from tests.unit.core.containers.compose_hosts import ComposeContainer
+from tests.unit.core.compose.compose_hosts import ComposeContainer
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 

@@ -19,7 +19,7 @@ from core.types import Address, Instant, address_of
 from core.views.paths.host_ports import HostIndex, HostPorts
 from core.views.paths.paths import Paths
 from core.views.why.connection import explain_connection
-from tests.unit.core.containers.compose_hosts import ComposeHosts
+from tests.unit.core.compose.compose_hosts import ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import ME
 from tests.unit.core.policy.policy_host import policy

@@ -11,7 +11,7 @@ from core.events import ContainerInspected, PolicySet
 from core.types import Instant
 from core.views.policy_report.report import PolicyReport, policy_report
 from core.views.snapshot import Snapshot
-from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
+from tests.unit.core.compose.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
 from tests.unit.core.policy.policy_host import policy
 
 GATEWAY = Endpoint("docker_gwbridge", has_gateway=True, is_bridge=True)

@@ -16,7 +16,7 @@ from core.views.projects.types import ComposeProject
 from core.views.projects.view import problems_by_project, project_view
 from core.views.why.evidence import LiveState
 from core.views.why.explain import explain
-from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
+from tests.unit.core.compose.compose_hosts import ComposeContainer, ComposeHosts, ConnectedHost
 
 PLACEMENT = "home=db vps=web"
 SIGTERM = 15

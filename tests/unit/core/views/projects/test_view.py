@@ -10,7 +10,7 @@ from core.containers.description import Declaration
 from core.events import ContainersListed, DockerLost, ProjectsDeclared
 from core.types import Instant
 from core.views.hosts import projects
-from tests.unit.core.containers.compose_hosts import ComposeContainer
+from tests.unit.core.compose.compose_hosts import ComposeContainer
 from tests.unit.core.views.projects.placed_shop import PlacedShop, declaration
 
 HEALTHY = ([], [])

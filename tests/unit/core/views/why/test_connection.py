@@ -13,7 +13,7 @@ from core.events import NameAdd, PolicyExplain, PolicySet, ServiceSet
 from core.health.link_quality import LinkQuality
 from core.types import Instant, cidr_of
 from core.views.why import connection
-from tests.unit.core.containers.compose_hosts import ComposeContainer, ComposeHosts
+from tests.unit.core.compose.compose_hosts import ComposeContainer, ComposeHosts
 from tests.unit.core.containers.docker_host import DockerHost
 from tests.unit.core.playbook import HIGH
 from tests.unit.core.policy.policy_host import policy

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from core.events import ContainerGone, PolicySet
-from tests.unit.core.containers.compose_hosts import ComposeContainer
+from tests.unit.core.compose.compose_hosts import ComposeContainer
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 
-from core.containers.claims import Claim
+from core.compose.claims import DataClaim
 from core.containers.description import ANONYMOUS, Sighting
 
 Sightings = Mapping[str, Sighting]
@@ -32,13 +32,13 @@ def is_path(identity: str) -> bool:
     return identity.startswith("/")
 
 
-def sighted(claim: Claim, sightings: Sightings) -> dict[str, Sighting]:
+def sighted(claim: DataClaim, sightings: Sightings) -> dict[str, Sighting]:
     """Return what is known of a claim's storage, by identity."""
     sources = {identity: source_of(claim.project, claim.service, identity) for identity in claim.storage}
     return {identity: sightings[source] for identity, source in sources.items() if source in sightings}
 
 
-def with_storage(claim: Claim, storage: tuple[str, ...]) -> Claim:
+def with_storage(claim: DataClaim, storage: tuple[str, ...]) -> DataClaim:
     """Return a claim to other storage, with the state of what the service keeps."""
     used = {identity: inode for identity, inode in _used(claim).items() if identity in storage}
     return replace(
@@ -51,7 +51,7 @@ def with_storage(claim: Claim, storage: tuple[str, ...]) -> Claim:
     )
 
 
-def first_seen(claim: Claim, sightings: Sightings, *, is_restored: bool) -> Claim:
+def first_seen(claim: DataClaim, sightings: Sightings, *, is_restored: bool) -> DataClaim:
     """Return the state of a claim whose storage no agent has watched so far, because only a placement implies it."""
     if any(sighting.is_present and not sighting.is_new for sighting in sighted(claim, sightings).values()):
         return claim
@@ -63,14 +63,14 @@ def first_seen(claim: Claim, sightings: Sightings, *, is_restored: bool) -> Clai
     return replace(claim, has_data=claim.has_data and not has_only_named_volumes)
 
 
-def resumed(claim: Claim, sightings: Sightings) -> Claim:
+def resumed(claim: DataClaim, sightings: Sightings) -> DataClaim:
     """Return a claim that is watched again. A volume may have been created before the peers sent the claim."""
     seen = sighted(claim, sightings)
     recreated = (identity for identity in claim.used if identity in seen and seen[identity].is_new)
     return replace(claim, missing=tuple(dict.fromkeys((*claim.missing, *recreated))))
 
 
-def observed(claim: Claim, sightings: Sightings, *, in_use: Collection[str], has_started: bool) -> Claim:
+def observed(claim: DataClaim, sightings: Sightings, *, in_use: Collection[str], has_started: bool) -> DataClaim:
     """Return a claim in its next state.
 
     `in_use` is the storage of the running services, and `has_started` is whether a container of this one runs that
@@ -107,5 +107,5 @@ def observed(claim: Claim, sightings: Sightings, *, in_use: Collection[str], has
     )
 
 
-def _used(claim: Claim) -> dict[str, int]:
+def _used(claim: DataClaim) -> dict[str, int]:
     return dict.fromkeys(claim.used, 0) | dict(zip(claim.used, claim.inodes, strict=False))

@@ -2,7 +2,7 @@
 
 That is which jobs have completed, because `docker system prune` removes their containers, and which services have a
 container that a limit keeps unpublished, so that no host takes those for missing. It is also which hosts with the same
-nickname this one replaces (`core.containers.declared.hosts_by_name`).
+nickname this one replaces (`core.compose.declared.hosts_by_name`).
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from core.component import Component
-from core.containers.claim_upkeep import ClaimUpkeep
-from core.containers.declared import namesakes, project_records
+from core.compose.claim_upkeep import ClaimUpkeep
+from core.compose.declared import namesakes, project_records
 from core.containers.description import UNKNOWN, Declaration
 from core.containers.inventory import Inventory
 from core.containers.tracker import Container, Tracker

@@ -25,7 +25,7 @@ ClaimId = tuple[str, str, PeerName]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claim(DataClaimRecord):
+class DataClaim(DataClaimRecord):
     """A record with the parts of its key."""
 
     project: str
@@ -51,7 +51,7 @@ class Claim(DataClaimRecord):
         """Return whether the user has placed the service on another host too, with data of its own."""
         return host != self.host and host in self.placed_on and self.host in self.placed_on
 
-    def ends(self, other: Claim) -> bool:
+    def ends(self, other: DataClaim) -> bool:
         """Return whether this claim replaces another of the same project."""
         if _was_handed_to_an_implied_claim(self, other):
             return False
@@ -63,13 +63,13 @@ class Claim(DataClaimRecord):
         )
 
 
-def newest(claims: Iterable[Claim]) -> list[Claim]:
+def newest(claims: Iterable[DataClaim]) -> list[DataClaim]:
     """Return the newest version of each claim, by project, service and peer."""
     by_id = {claim.id: claim for claim in sorted(claims, key=lambda claim: (claim.id, claim.rank))}
     return list(by_id.values())
 
 
-def standing(claims: Sequence[Claim]) -> list[Claim]:
+def standing(claims: Sequence[DataClaim]) -> list[DataClaim]:
     """Return those of one project's newest claims that were neither replaced nor ended. They may have no data."""
     # A thousand hosts may each have a project of one name, and few of those claims replace any.
     replacers = [claim for claim in claims if claim.replaces or claim.is_given_away]
@@ -80,24 +80,24 @@ def standing(claims: Sequence[Claim]) -> list[Claim]:
     ]
 
 
-def in_force(claims: Sequence[Claim]) -> list[Claim]:
+def in_force(claims: Sequence[DataClaim]) -> list[DataClaim]:
     """Return those of one project's newest claims that keep other hosts from starting the service."""
     return [claim for claim in standing(claims) if claim.has_data]
 
 
-def is_replaced(claim: Claim, claims: Iterable[Claim]) -> bool:
+def is_replaced(claim: DataClaim, claims: Iterable[DataClaim]) -> bool:
     """Return whether any claim of the same project replaces this one."""
     return any(other.id != claim.id and other.ends(claim) for other in claims)
 
 
-def next_generation(claims: Sequence[Claim]) -> int:
+def next_generation(claims: Sequence[DataClaim]) -> int:
     """Return a generation that none of a project's claims has, or replaces."""
     replaced = (generation for claim in claims for _, _, generation in _replaced_by(claim))
     highest = max((0, *replaced, *(claim.generation for claim in claims)))
     return min(highest + 1, GENERATION_MAX)
 
 
-def replacing(replaced: Sequence[Claim], inherited: Sequence[Claim] = ()) -> tuple[str, ...]:
+def replacing(replaced: Sequence[DataClaim], inherited: Sequence[DataClaim] = ()) -> tuple[str, ...]:
     """Return the `replaces` of a claim that ends some claims, and all that those or the `inherited` ones have ended."""
     direct = [(claim.service, str(claim.peer), claim.generation) for claim in replaced]
     indirect = [entry for claim in (*replaced, *inherited) for entry in _replaced_by(claim)]
@@ -108,7 +108,7 @@ def replacing(replaced: Sequence[Claim], inherited: Sequence[Claim] = ()) -> tup
     return tuple(entries[: max(REPLACED_MAX, len(direct))])
 
 
-def _replaced_by(claim: Claim) -> Iterator[tuple[str, str, int]]:
+def _replaced_by(claim: DataClaim) -> Iterator[tuple[str, str, int]]:
     for entry in claim.replaces:
         service, _, rest = entry.partition(" ")
         peer, _, number = rest.partition(" ")
@@ -116,7 +116,7 @@ def _replaced_by(claim: Claim) -> Iterator[tuple[str, str, int]]:
             yield service, peer, generation
 
 
-def _was_handed_to_an_implied_claim(giver: Claim, taker: Claim) -> bool:
+def _was_handed_to_an_implied_claim(giver: DataClaim, taker: DataClaim) -> bool:
     """A claim that a placement implies names no others, so the two placements must show the move."""
     if taker.generation or giver.service != taker.service:
         return False

@@ -1,4 +1,4 @@
-"""Decides which claims (`core.containers.claims`) a host keeps although none of its placements has them.
+"""Decides which claims (`core.compose.claims`) a host keeps although none of its placements has them.
 
 A host copies the claims of a stream that is about to vanish, at a purge or a reinstallation. It deletes a copy once
 another fact makes up for it.
@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from core.containers.claim_facts import Held, change_for, claims_in, held_by_project, is_publishable
-from core.containers.claims import Claim, is_replaced, newest
+from core.compose.claim_facts import Held, change_for, claims_in, held_by_project, is_publishable
+from core.compose.claims import DataClaim, is_replaced, newest
 from core.context import Context
 from core.facts.types import DataClaimRecord, ProjectRecord, parse
 from core.types import PeerName
@@ -47,7 +47,7 @@ def copy_lost_claims(context: Context, peer: PeerName, facts: Iterable[Fact]) ->
             context.write(change)
 
 
-def is_needed(claim: Claim, held: Sequence[Held]) -> bool:
+def is_needed(claim: DataClaim, held: Sequence[Held]) -> bool:
     """Return whether a claim is in force, or keeps an outdated one out of force, given all claims of its project."""
     versions = [it.claim for it in held if it.claim.id == claim.id]
     others = [it.claim for it in held if it.claim.id != claim.id]
@@ -60,7 +60,7 @@ def is_needed(claim: Claim, held: Sequence[Held]) -> bool:
     return (claim.has_data and not claim.is_ended) or any(version.rank < claim.rank for version in versions)
 
 
-def is_spare(copy: Claim, held: Sequence[Held], reached: frozenset[PeerName]) -> bool:
+def is_spare(copy: DataClaim, held: Sequence[Held], reached: frozenset[PeerName]) -> bool:
     """Return whether the host that has the data is connected, and publishes the same claim itself."""
     originals = (it.claim for it in held if it.writer == copy.peer and it.claim.id == copy.id)
     return copy.peer in reached and any(original.rank >= copy.rank for original in originals)

@@ -6,17 +6,19 @@ from dataclasses import replace
 
 import pytest
 
-from core.containers.claimed_storage import first_seen, observed, resumed
-from core.containers.claims import REPLACED_MAX, Claim, in_force, next_generation, replacing
+from core.compose.claimed_storage import first_seen, observed, resumed
+from core.compose.claims import REPLACED_MAX, DataClaim, in_force, next_generation, replacing
 from core.containers.description import Sighting
 
-USED = Claim("a", 1, project="shop", service="db", peer="A", has_data=True, storage=("v",), used=("v",), inodes=(0,))
+USED = DataClaim(
+    "a", 1, project="shop", service="db", peer="A", has_data=True, storage=("v",), used=("v",), inodes=(0,)
+)
 DIRECTORY = replace(USED, storage=("/d",), used=("/d",), inodes=(7,))
 GONE, BACK = Sighting("v", False), Sighting("v", True)
 REMOVED, CREATED = Sighting("v", False, is_witnessed=True), Sighting("v", True, is_witnessed=True, is_new=True)
 
 
-def after(claim: Claim, *sightings: Sighting, is_running: bool = False, has_started: bool = False) -> tuple:
+def after(claim: DataClaim, *sightings: Sighting, is_running: bool = False, has_started: bool = False) -> tuple:
     in_use = claim.storage if is_running else ()
     for sighting in sightings:
         claim = observed(claim, {sighting.source: sighting}, in_use=in_use, has_started=has_started)

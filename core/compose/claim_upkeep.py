@@ -1,4 +1,4 @@
-"""Maintains the claims (`core.containers.claims`) in this host's stream: its own, and its copies of other hosts'.
+"""Maintains the claims (`core.compose.claims`) in this host's stream: its own, and its copies of other hosts'.
 
 An own claim follows the host's file, and what the agent sees of the storage. Each change starts from the newest version
 in any stream, because the file and the journal may come from a backup, or be lost. A claim ends only if the file
@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from core.containers import claimed_storage
-from core.containers.claim_copies import KEPT_MAX, is_needed, is_spare
-from core.containers.claim_facts import (
+from core.compose import claimed_storage
+from core.compose.claim_copies import KEPT_MAX, is_needed, is_spare
+from core.compose.claim_facts import (
     Held,
     change_for,
     claims_in,
@@ -22,10 +22,10 @@ from core.containers.claim_facts import (
     is_publishable,
     named_in,
 )
-from core.containers.claims import (
+from core.compose.claims import (
     GENERATION_MAX,
-    Claim,
     ClaimId,
+    DataClaim,
     is_replaced,
     newest,
     next_generation,
@@ -104,7 +104,7 @@ class ClaimUpkeep:
         context = self._context
         records = context.facts.of(context.me, DataClaimRecord)
         published = {claim.id: claim for key, body in records for claim in claims_in(context.me, key, body)}
-        placed, kept = list[Claim](), list[Claim]()
+        placed, kept = list[DataClaim](), list[DataClaim]()
         for project in dict.fromkeys((*self._records, *held)):
             of_project = held.get(project, ())
             for claim in self._own_claims(project, of_project, published):
@@ -125,7 +125,7 @@ class ClaimUpkeep:
             )
         self._write({claim.id: claim for claim in (*placed, *kept[:KEPT_MAX])}, published)
 
-    def _write(self, wanted: Mapping[ClaimId, Claim], published: Mapping[ClaimId, Claim]) -> None:
+    def _write(self, wanted: Mapping[ClaimId, DataClaim], published: Mapping[ClaimId, DataClaim]) -> None:
         context = self._context
         for claim_id in (claim_id for claim_id in published if claim_id not in wanted):
             context.write(gone(data_key(*claim_id), DataClaimRecord))
@@ -138,7 +138,9 @@ class ClaimUpkeep:
             else:
                 self.unpublished.append(claim.project)
 
-    def _own_claims(self, project: str, held: Sequence[Held], published: Mapping[ClaimId, Claim]) -> Iterator[Claim]:
+    def _own_claims(
+        self, project: str, held: Sequence[Held], published: Mapping[ClaimId, DataClaim]
+    ) -> Iterator[DataClaim]:
         """Yield the next version of each of this host's claims in a project."""
         context, record = self._context, self._records.get(project)
         if record is None and all(it.claim.peer != context.me for it in held):
@@ -157,7 +159,9 @@ class ClaimUpkeep:
             if claim is not None:
                 yield self._revised(self._observed(claim), previous)
 
-    def _placed_here(self, implied: Claim, previous: Claim | None, known: Sequence[Claim]) -> Claim | None:
+    def _placed_here(
+        self, implied: DataClaim, previous: DataClaim | None, known: Sequence[DataClaim]
+    ) -> DataClaim | None:
         """Return the claim to a service that the file places here; None if the file is another peer's, and outdated."""
         me = self._context.me
         claimed = self._claimed.get((implied.project, implied.service)) or ClaimedService(implied.service)
@@ -197,7 +201,7 @@ class ClaimUpkeep:
             claim = replace(claim, generation=next_generation(known))
         return claim
 
-    def _placed_by_older_version(self, claim: Claim, claimed: ClaimedService, *, has_started: bool) -> Claim:
+    def _placed_by_older_version(self, claim: DataClaim, claimed: ClaimedService, *, has_started: bool) -> DataClaim:
         """Such a run leaves the generation as it is, although it may change the storage."""
         if not claim.storage:
             claim = replace(claim, has_data=claim.has_data or has_started)
@@ -213,7 +217,7 @@ class ClaimUpkeep:
         is_restored |= claimed.peer not in ("", self._context.me)
         return claimed_storage.first_seen(claim, self._sightings, is_restored=is_restored)
 
-    def _succeeds(self, claim: Claim, former_self: Claim) -> bool:
+    def _succeeds(self, claim: DataClaim, former_self: DataClaim) -> bool:
         """Return whether this host has the storage of the peer that wrote its file, and is no clone of it."""
         if self._context.network.reachable(former_self.peer) or claim.ends(former_self):
             return False
@@ -222,7 +226,7 @@ class ClaimUpkeep:
         named = (identity for identity in claim.used if not identity.startswith(ANONYMOUS))
         return bool(kept) and not claim.missing and all(identity in kept for identity in named)
 
-    def _not_placed_here(self, claim: Claim, record: ProjectRecord) -> Claim:
+    def _not_placed_here(self, claim: DataClaim, record: ProjectRecord) -> DataClaim:
         """The data stays when its service leaves this host or the Compose file, and while the file is damaged."""
         claim = replace(claim, incarnation=self._context.facts.me.incarnation)
         if not record.placement:
@@ -233,14 +237,14 @@ class ClaimUpkeep:
             return replace(claim, placed_on=(), is_ended=True)
         return replace(claim, host=record.host, placed_on=placed_on, named=named_in(record))
 
-    def _without_file(self, claim: Claim, published: Mapping[ClaimId, Claim]) -> Claim:
+    def _without_file(self, claim: DataClaim, published: Mapping[ClaimId, DataClaim]) -> DataClaim:
         own = published.get(claim.id)
         if own is None or own.incarnation != self._context.facts.me.incarnation:
             # This journal has never known the file, whatever number the copy of a peer has.
             return replace(claim, incarnation=0)
         return claim if self._sightings is None else replace(claim, is_ended=True)
 
-    def _observed(self, claim: Claim) -> Claim:
+    def _observed(self, claim: DataClaim) -> DataClaim:
         if self._sightings is None or claim.is_ended or not self._is_sighted(claim):
             return claim
         if claim.id not in self._with_storage:
@@ -258,22 +262,22 @@ class ClaimUpkeep:
         claims = (self._claimed[service] for service in self._running.values() if service in self._claimed)
         return tuple(identity for claimed in claims for identity in claimed.storage)
 
-    def _is_sighted(self, claim: Claim) -> bool:
+    def _is_sighted(self, claim: DataClaim) -> bool:
         """Return whether the state of all storage is known, apart from anonymous volumes, which may be detached."""
         seen = claimed_storage.sighted(claim, self._sightings or {})
         return all(identity in seen or identity.startswith(ANONYMOUS) for identity in claim.storage)
 
-    def _containers_of(self, claim: Claim) -> list[str]:
+    def _containers_of(self, claim: DataClaim) -> list[str]:
         return [ident for ident, service in self._running.items() if service == (claim.project, claim.service)]
 
-    def _revised(self, claim: Claim, previous: Claim | None) -> Claim:
+    def _revised(self, claim: DataClaim, previous: DataClaim | None) -> DataClaim:
         if claim == previous:
             return claim
         revision = min(previous.revision + 1, GENERATION_MAX) if previous else 1
         return replace(claim, revision=revision, at_ms=self._context.at.wall_ms)
 
 
-def _was_replaced_in_vain(claim: Claim, known: Sequence[Claim]) -> bool:
+def _was_replaced_in_vain(claim: DataClaim, known: Sequence[DataClaim]) -> bool:
     """Return whether the project was removed again on every host that has taken a service from this one."""
     replacers = [other for other in known if other.id != claim.id and other.ends(claim)]
     is_taken = any(other.service == claim.service for other in standing(known))

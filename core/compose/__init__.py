@@ -1,0 +1,1 @@
+"""Decides where the services of a Compose project and their data belong."""
