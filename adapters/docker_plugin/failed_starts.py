@@ -28,8 +28,8 @@ from core.health.diagnostic import ReportedProblem, warning
 from core.health.problems import Problem
 from core.kernel.ifnames_and_macs import INNER_IFNAME_PREFIX
 from core.log_level import LogLevel, WriteLog
+from core.wording.refused_starts import REFUSED
 
-POLICIES = ("always", "unless-stopped", "on-failure")
 CONTAINER_FILE = "containers/{}/config.v2.json"
 """The path of a container's on-disk configuration, relative to the daemon's data directory."""
 PAUSE_MIN_S, PAUSE_MAX_S, GIVE_UP_S = 2.0, 60.0, 86_400.0
@@ -152,10 +152,13 @@ async def _if_failed(docker: Docker, container: str) -> DockerContainer | None:
         inspected = await docker.container(container)
     except Missing:
         return None
-    return inspected if inspected.state.error and inspected.restart_policy in POLICIES else None
+    return inspected if inspected.state.error and inspected.has_restart_policy else None
 
 
 async def _is_refused(docker: Docker, networks: Networks, inspected: DockerContainer) -> bool:
+    if REFUSED in inspected.state.error:
+        # The agent starts it when its disk is back. A retry could start it on a backup that is half restored.
+        return False
     for name in inspected.networks:
         network = await docker.network(name) or {}
         # The managed plugin does not know its own name in Docker.

@@ -32,7 +32,8 @@ from core.compose.claims import (
     replacing,
     standing,
 )
-from core.containers.description import ANONYMOUS, STOPPED, UNKNOWN, ClaimedService, Sighting
+from core.compose.storage_use import StorageUse
+from core.containers.description import ANONYMOUS, ClaimedService
 from core.containers.tracker import Tracker
 from core.context import Context
 from core.events import ProjectsDeclared
@@ -42,6 +43,7 @@ from core.facts.priorities import Priority
 from core.facts.types import DataClaimRecord, ProjectRecord, gone
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
+from core.types import PeerName
 from crdt.fact import size_of
 
 
@@ -50,68 +52,81 @@ class ClaimUpkeep:
 
     def __init__(self, context: Context, tracker: Tracker) -> None:
         self._context = context
-        self._tracker = tracker
+        self.storage = StorageUse(context, tracker)
         self._held = Memo(context.facts, lambda: held_by_project(context.facts))
-        self._records: Mapping[str, ProjectRecord] = {}
+        self.records: Mapping[str, ProjectRecord] = {}
         """The declaration of each project that has a file here."""
-        self._awaits_files = bool(context.facts.of(context.me, ProjectRecord))
+        self.awaits_files = bool(context.facts.of(context.me, ProjectRecord))
+        self._knows_deletions = False
+        """A project without a file has been removed."""
         self._claimed: dict[tuple[str, str], ClaimedService] = {}
         """What those files claim, by project and service."""
-        self._sightings: dict[str, Sighting] | None = None
-        """None while Docker is not watched."""
-        self._running: dict[str, tuple[str, str]] = {}
-        """The project and the service of each running container, by its ID."""
-        self._with_storage: dict[ClaimId, list[str]] = {}
-        """The containers of each watched claim that have been running since none of its storage was missing."""
+        self._current: dict[str, list[DataClaim]] = {}
         self._adopted_at_start = context.facts.adopted(context.me)
         self._inputs: object = None
-        """The claims and the reachable hosts at the last pass; None if another pass is due."""
+        """What the last pass has read; None if another pass is due."""
+        self.passes = 0
+        """It grows whenever `records` or a result of `of` may have changed."""
         self.unpublished: list[str] = []
         """The projects with a claim that does not fit."""
 
+    def of(self, project: str) -> Sequence[DataClaim]:
+        """Return the newest claims of a project that has a file here, even if this host cannot publish its own."""
+        return self._current.get(project, ())
+
     def declared(self, event: ProjectsDeclared, records: Mapping[str, ProjectRecord]) -> None:
         """Take the contents of the files, and the state of the storage."""
-        self._records = dict(records)
+        self.records = dict(records)
         self._claimed = {(item.project, it.service): it for item in event.projects for it in item.claims}
-        self._sightings = None if event.storage is None else {it.source: it for it in event.storage}
-        if event.storage is None:
-            self._with_storage.clear()
-        self._awaits_files, self._inputs = False, None
+        self.storage.declared(event)
+        self._knows_deletions = self.storage.has_docker and event.has_all_files
+        self.awaits_files, self._inputs = False, None
+        self.passes += 1
 
     def facts_changed(self) -> None:
         """Bring the stream up to date. O(changed containers) unless a claim or a Compose service has changed."""
         context = self._context
-        self._follow_containers()
-        is_idle = not self._records and not context.facts.has(DataClaimRecord)
-        if is_idle or self._awaits_files or not has_recovered(context):
+        if self.storage.follow_containers():
+            self._inputs = None
+        is_idle = not self.records and not context.facts.has(DataClaimRecord)
+        if is_idle or self.awaits_files:
             return
-        inputs = (self._held(), context.network.reached)
+        held, is_recovered = self._held(), has_recovered(context)
+        inputs = (held, context.network.reached, is_recovered)
         if inputs != self._inputs:
             self._inputs = inputs
-            self._reconcile(inputs[0])
+            self._reconcile(held, is_recovered=is_recovered)
 
-    def _follow_containers(self) -> None:
-        for ident in self._tracker.changed:
-            container = self._tracker.containers.get(ident)
-            description = container and container.description
-            before = self._running.pop(ident, None)
-            if description and description.service and description.state not in (STOPPED, UNKNOWN):
-                self._running[ident] = description.project, description.service
-            if self._running.get(ident) != before:
-                self._inputs = None
-
-    def _reconcile(self, held: Mapping[str, Sequence[Held]]) -> None:
+    def _reconcile(self, held: Mapping[str, Sequence[Held]], *, is_recovered: bool) -> None:
         context = self._context
         records = context.facts.of(context.me, DataClaimRecord)
         published = {claim.id: claim for key, body in records for claim in claims_in(context.me, key, body)}
+        projects = dict.fromkeys((*self.records, *held))
+        own = {project: list(self._own_claims(project, held.get(project, ()), published)) for project in projects}
+        self._current = {
+            project: _with_own(held.get(project, ()), own[project], context.me) for project in self.records
+        }
+        self.passes += 1
+        # Until then, a peer may have a newer version of an own claim, whose storage was missing all along.
+        wanted = self._wanted(own, held, published) if is_recovered else {}
+        self.storage.keep_only(wanted)
+        if is_recovered:
+            self._write(wanted, published)
+
+    def _wanted(
+        self,
+        own: Mapping[str, Sequence[DataClaim]],
+        held: Mapping[str, Sequence[Held]],
+        published: Mapping[ClaimId, DataClaim],
+    ) -> dict[ClaimId, DataClaim]:
+        """Return the claims and the copies that belong into this host's stream."""
+        context = self._context
         placed, kept = list[DataClaim](), list[DataClaim]()
-        for project in dict.fromkeys((*self._records, *held)):
-            of_project = held.get(project, ())
-            for claim in self._own_claims(project, of_project, published):
-                if claim.host in claim.placed_on and project in self._records:
-                    placed.append(claim)
-                elif is_needed(claim, of_project):
-                    kept.append(claim)
+        for claim in (claim for claims in own.values() for claim in claims):
+            if claim.host in claim.placed_on and claim.project in self.records:
+                placed.append(claim)
+            elif is_needed(claim, held.get(claim.project, ())):
+                kept.append(claim)
         for copy in (claim for claim in published.values() if claim.peer != context.me):
             of_project = held[copy.project]
             if is_needed(copy, of_project) and not is_spare(copy, of_project, context.network.reached):
@@ -123,13 +138,12 @@ class ClaimUpkeep:
                 f"forgetting that the data of {claim.service} of the Compose project {claim.project} was last used on "
                 f"{claim.host}, because this host keeps only the newest {KEPT_MAX} claims without a placement",
             )
-        self._write({claim.id: claim for claim in (*placed, *kept[:KEPT_MAX])}, published)
+        return {claim.id: claim for claim in (*placed, *kept[:KEPT_MAX])}
 
     def _write(self, wanted: Mapping[ClaimId, DataClaim], published: Mapping[ClaimId, DataClaim]) -> None:
         context = self._context
         for claim_id in (claim_id for claim_id in published if claim_id not in wanted):
             context.write(gone(data_key(*claim_id), DataClaimRecord))
-        self._with_storage = {claim_id: it for claim_id, it in self._with_storage.items() if claim_id in wanted}
         self.unpublished = []
         for claim in (claim for claim in wanted.values() if published.get(claim.id) != claim):
             room = context.room if claim.id in published else context.room_for(Priority.PROJECT)
@@ -142,7 +156,7 @@ class ClaimUpkeep:
         self, project: str, held: Sequence[Held], published: Mapping[ClaimId, DataClaim]
     ) -> Iterator[DataClaim]:
         """Yield the next version of each of this host's claims in a project."""
-        context, record = self._context, self._records.get(project)
+        context, record = self._context, self.records.get(project)
         if record is None and all(it.claim.peer != context.me for it in held):
             return
         known = newest(it.claim for it in held)
@@ -157,7 +171,7 @@ class ClaimUpkeep:
             else:
                 claim = self._without_file(before[service], published)
             if claim is not None:
-                yield self._revised(self._observed(claim), previous)
+                yield self._revised(self.storage.observed(claim), previous)
 
     def _placed_here(
         self, implied: DataClaim, previous: DataClaim | None, known: Sequence[DataClaim]
@@ -197,7 +211,7 @@ class ClaimUpkeep:
             claim = self._placed_by_older_version(claim, claimed, has_started=implied.has_data)
         if former_self is not None and self._succeeds(claim, former_self):
             claim = replace(claim, replaces=replacing([former_self], [claim]))
-        if self._containers_of(claim) and _was_replaced_in_vain(claim, known):
+        if self.storage.containers_of(claim) and _was_replaced_in_vain(claim, known):
             claim = replace(claim, generation=next_generation(known))
         return claim
 
@@ -205,23 +219,23 @@ class ClaimUpkeep:
         """Such a run leaves the generation as it is, although it may change the storage."""
         if not claim.storage:
             claim = replace(claim, has_data=claim.has_data or has_started)
-        if self._sightings is None or not claimed.storage:
+        if not self.storage.has_docker or not claimed.storage:
             return claim
         is_first = not claim.storage
-        if is_first and not self._is_sighted(replace(claim, storage=claimed.storage)):
+        if is_first and not self.storage.is_sighted(replace(claim, storage=claimed.storage)):
             return claim
         claim = claimed_storage.with_storage(claim, claimed.storage)
         if not is_first:
             return claim
         is_restored = self._context.facts.adopted(self._context.me) != self._adopted_at_start
         is_restored |= claimed.peer not in ("", self._context.me)
-        return claimed_storage.first_seen(claim, self._sightings, is_restored=is_restored)
+        return claimed_storage.first_seen(claim, self.storage.sightings, is_restored=is_restored)
 
     def _succeeds(self, claim: DataClaim, former_self: DataClaim) -> bool:
         """Return whether this host has the storage of the peer that wrote its file, and is no clone of it."""
         if self._context.network.reachable(former_self.peer) or claim.ends(former_self):
             return False
-        seen = claimed_storage.sighted(claim, self._sightings or {})
+        seen = claimed_storage.sighted(claim, self.storage.sightings)
         kept = [identity for identity, sighting in seen.items() if sighting.is_present and not sighting.is_new]
         named = (identity for identity in claim.used if not identity.startswith(ANONYMOUS))
         return bool(kept) and not claim.missing and all(identity in kept for identity in named)
@@ -242,39 +256,17 @@ class ClaimUpkeep:
         if own is None or own.incarnation != self._context.facts.me.incarnation:
             # This journal has never known the file, whatever number the copy of a peer has.
             return replace(claim, incarnation=0)
-        return claim if self._sightings is None else replace(claim, is_ended=True)
-
-    def _observed(self, claim: DataClaim) -> DataClaim:
-        if self._sightings is None or claim.is_ended or not self._is_sighted(claim):
-            return claim
-        if claim.id not in self._with_storage:
-            claim = claimed_storage.resumed(claim, self._sightings)
-        running = self._containers_of(claim)
-        with_storage = [ident for ident in self._with_storage.get(claim.id, ()) if ident in running]
-        in_use = claim.storage if running else self._storage_in_use()
-        has_started = len(running) > len(with_storage)
-        claim = claimed_storage.observed(claim, self._sightings, in_use=in_use, has_started=has_started)
-        self._with_storage[claim.id] = with_storage if claim.missing else running
-        return claim
-
-    def _storage_in_use(self) -> tuple[str, ...]:
-        """Return the storage of all running services. Several may share a directory, such as a queue of files."""
-        claims = (self._claimed[service] for service in self._running.values() if service in self._claimed)
-        return tuple(identity for claimed in claims for identity in claimed.storage)
-
-    def _is_sighted(self, claim: DataClaim) -> bool:
-        """Return whether the state of all storage is known, apart from anonymous volumes, which may be detached."""
-        seen = claimed_storage.sighted(claim, self._sightings or {})
-        return all(identity in seen or identity.startswith(ANONYMOUS) for identity in claim.storage)
-
-    def _containers_of(self, claim: DataClaim) -> list[str]:
-        return [ident for ident, service in self._running.items() if service == (claim.project, claim.service)]
+        return replace(claim, is_ended=True) if self._knows_deletions else claim
 
     def _revised(self, claim: DataClaim, previous: DataClaim | None) -> DataClaim:
         if claim == previous:
             return claim
         revision = min(previous.revision + 1, GENERATION_MAX) if previous else 1
         return replace(claim, revision=revision, at_ms=self._context.at.wall_ms)
+
+
+def _with_own(held: Sequence[Held], own: Sequence[DataClaim], me: PeerName) -> list[DataClaim]:
+    return [*newest(it.claim for it in held if it.claim.peer != me), *own]
 
 
 def _was_replaced_in_vain(claim: DataClaim, known: Sequence[DataClaim]) -> bool:

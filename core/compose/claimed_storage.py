@@ -1,25 +1,119 @@
 """Follows the volumes and paths of this host's claim, to tell a loss from a deliberate deletion.
 
-| State   | What the agent sees                                                       | Next state |
-| unused  | The volume exists, or the path has files                                  | used       |
-| used    | Docker removes the volume, or a running service empties the directory     | unused     |
-| used    | It is gone in any other way, as on a new disk                             | missing    |
-| missing | It is back, as after a late mount                                         | used       |
-| missing | Docker creates the volume again, or the service starts without it         | lost       |
-
-Nothing shows whether lost storage holds a restored backup or an empty database, so only the user ends that state.
+Each has a `State`. What the agent sees of it is reduced to a finding, and one table for volumes and one for paths give
+the next state. Nothing shows whether lost storage holds a restored backup or an empty database, so only the user, or
+the return of the original directory, ends that state.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from enum import Enum, auto
 
 from core.compose.claims import DataClaim
 from core.containers.description import ANONYMOUS, Sighting
 
 Sightings = Mapping[str, Sighting]
 """By source."""
+
+
+class State(Enum):
+    """The state of a volume or path."""
+
+    UNUSED = auto()
+    """It has never had data, or that was deleted on purpose."""
+    USED = auto()
+    EMPTIED = auto()
+    """The directory lost its files while no container used it. A container may start, but `weave compose-up` asks."""
+    MISSING = auto()
+    """It had data and is gone, as without its disk. Nothing has taken its place."""
+    LOST = auto()
+    """It had data, and a container may have written to what has taken its place."""
+
+
+class Volume(Enum):
+    """A finding about a volume."""
+
+    EXISTS = auto()
+    CREATED = auto()
+    """The agent has seen Docker create it."""
+    REMOVED = auto()
+    """The agent has seen Docker remove it."""
+    ABSENT = auto()
+
+
+class Path(Enum):
+    """A finding about a directory or a file. The original is the one that the service has used."""
+
+    ORIGINAL = auto()
+    """The original has files."""
+    DRAINED = auto()
+    """The original is empty, and a container uses it, as a queue."""
+    CLEARED = auto()
+    """The original is empty, and no container uses it."""
+    RESTORED = auto()
+    """Another directory has files."""
+    STARTED_ON_FILES = auto()
+    """Another directory has files, and a container has started since it was last seen."""
+    FILLED = auto()
+    """Another directory was empty while Docker was not watched, as at a boot, and now has files."""
+    STARTED_ON_EMPTY = auto()
+    """Another directory is empty, and a container has started on it."""
+    GONE = auto()
+    """Nothing is there, or another, empty directory."""
+    IN_RAM = auto()
+    """It has files on a RAM disk, which no boot keeps."""
+
+
+UNUSED, USED, EMPTIED, MISSING, LOST = State
+# fmt: off
+VOLUME_TRANSITIONS = {
+    #                      UNUSED  USED     EMPTIED  MISSING  LOST
+    Volume.EXISTS:        (USED,   USED,    USED,    USED,    LOST),
+    Volume.CREATED:       (USED,   USED,    LOST,    LOST,    LOST),
+    Volume.REMOVED:       (UNUSED, UNUSED,  MISSING, MISSING, LOST),
+    Volume.ABSENT:        (UNUSED, MISSING, MISSING, MISSING, LOST),
+}
+PATH_TRANSITIONS = {
+    #                       UNUSED  USED     EMPTIED  MISSING  LOST
+    Path.ORIGINAL:         (USED,   USED,    USED,    USED,    USED),
+    Path.DRAINED:          (UNUSED, UNUSED,  UNUSED,  UNUSED,  UNUSED),
+    Path.CLEARED:          (UNUSED, EMPTIED, EMPTIED, EMPTIED, EMPTIED),
+    Path.RESTORED:         (USED,   USED,    USED,    USED,    LOST),
+    Path.STARTED_ON_FILES: (USED,   USED,    USED,    LOST,    LOST),
+    Path.FILLED:           (USED,   LOST,    LOST,    LOST,    LOST),
+    Path.STARTED_ON_EMPTY: (UNUSED, LOST,    LOST,    LOST,    LOST),
+    Path.GONE:             (UNUSED, MISSING, MISSING, MISSING, MISSING),
+    Path.IN_RAM:           (UNUSED, UNUSED,  UNUSED,  LOST,    LOST),
+}
+# fmt: on
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """One volume or path of a claim."""
+
+    state: State = UNUSED
+    inode: int = 0
+    directory: str = ""
+    """The original, as in `Sighting`; empty if only its inode is known."""
+
+    def is_original(self, sighting: Sighting) -> bool:
+        """Return whether a path leads to what the service has used, with or without files."""
+        if self.directory and sighting.directory:
+            return self.directory == sighting.directory
+        return self.inode != 0 and self.inode == sighting.inode
+
+
+@dataclass(frozen=True, slots=True)
+class Use:
+    """How the containers of this host use the storage of one claim."""
+
+    in_use: Collection[str] = ()
+    """The storage of the running services."""
+    has_started: bool = False
+    """A container of this service runs that never had all its storage."""
 
 
 def source_of(project: str, service: str, identity: str) -> str:
@@ -38,17 +132,19 @@ def sighted(claim: DataClaim, sightings: Sightings) -> dict[str, Sighting]:
     return {identity: sightings[source] for identity, source in sources.items() if source in sightings}
 
 
+def storage_of(claim: DataClaim) -> dict[str, Storage]:
+    """Return the storage that a claim has used, by identity."""
+    inodes = dict(zip(claim.used, claim.inodes, strict=False))
+    directories = dict(zip(claim.used, claim.directories, strict=False))
+    states = dict.fromkeys(claim.used, USED) | dict.fromkeys(claim.missing, MISSING)
+    states |= dict.fromkeys(claim.emptied, EMPTIED) | dict.fromkeys(claim.lost, LOST)
+    return {name: Storage(state, inodes.get(name, 0), directories.get(name, "")) for name, state in states.items()}
+
+
 def with_storage(claim: DataClaim, storage: tuple[str, ...]) -> DataClaim:
     """Return a claim to other storage, with the state of what the service keeps."""
-    used = {identity: inode for identity, inode in _used(claim).items() if identity in storage}
-    return replace(
-        claim,
-        storage=storage,
-        used=tuple(used),
-        inodes=tuple(used.values()),
-        missing=tuple(identity for identity in claim.missing if identity in storage),
-        lost=tuple(identity for identity in claim.lost if identity in storage),
-    )
+    kept = {identity: it for identity, it in storage_of(claim).items() if identity in storage}
+    return _with_states(replace(claim, storage=storage), kept)
 
 
 def first_seen(claim: DataClaim, sightings: Sightings, *, is_restored: bool) -> DataClaim:
@@ -57,7 +153,7 @@ def first_seen(claim: DataClaim, sightings: Sightings, *, is_restored: bool) -> 
         return claim
     named = tuple(identity for identity in claim.storage if not identity.startswith(ANONYMOUS))
     if is_restored and claim.has_data:
-        return replace(claim, used=named, inodes=(0,) * len(named))
+        return _with_states(claim, dict.fromkeys(named, Storage(USED)))
     # On a host that has kept its disk, the volumes of a project that has run were deleted by the user.
     has_only_named_volumes = named == claim.storage and not any(map(is_path, named))
     return replace(claim, has_data=claim.has_data and not has_only_named_volumes)
@@ -65,47 +161,74 @@ def first_seen(claim: DataClaim, sightings: Sightings, *, is_restored: bool) -> 
 
 def resumed(claim: DataClaim, sightings: Sightings) -> DataClaim:
     """Return a claim that is watched again. A volume may have been created before the peers sent the claim."""
-    seen = sighted(claim, sightings)
-    recreated = (identity for identity in claim.used if identity in seen and seen[identity].is_new)
-    return replace(claim, missing=tuple(dict.fromkeys((*claim.missing, *recreated))))
+    storage = storage_of(claim)
+    for identity, sighting in sighted(claim, sightings).items():
+        if sighting.is_new and identity in storage and not is_path(identity):
+            storage[identity] = Storage(LOST)
+    return _with_states(claim, storage)
 
 
-def observed(claim: DataClaim, sightings: Sightings, *, in_use: Collection[str], has_started: bool) -> DataClaim:
-    """Return a claim in its next state.
-
-    `in_use` is the storage of the running services, and `has_started` is whether a container of this one runs that
-    never had all its storage.
-    """
-    used, missing, lost = _used(claim), list(claim.missing), list(claim.lost)
-    seen = sighted(claim, sightings)
+def observed(claim: DataClaim, sightings: Sightings, use: Use) -> DataClaim:
+    """Return a claim in its next state. Storage without a sighting keeps its state: unknown is not lost."""
+    storage, seen = storage_of(claim), sighted(claim, sightings)
     for identity, sighting in seen.items():
-        if identity in lost:
-            continue
-        if identity in missing:
-            if sighting.is_present and sighting.is_witnessed:
-                lost.append(identity)
-            elif sighting.is_present:
-                missing.remove(identity)
-                used[identity] = sighting.inode
-        elif sighting.is_present:
-            used[identity] = sighting.inode
-        elif identity in used:
-            # A directory that was replaced or unmounted has another inode.
-            is_emptied = identity in in_use and sighting.inode != 0 and sighting.inode == used[identity]
-            if sighting.is_witnessed or is_emptied:
-                del used[identity]
-            else:
-                missing.append(identity)
-    is_wiped = any(it.is_witnessed for it in seen.values()) and not any(map(is_path, claim.storage))
+        storage[identity] = _next(identity, storage.get(identity, Storage()), sighting, use)
+    claim = _with_states(claim, storage)
+    keeps_data = claim.has_data and not _is_wiped(claim, seen) and not _is_blank(claim, seen, use)
+    return replace(claim, has_data=bool(claim.used) or keeps_data)
+
+
+def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Storage:
+    if is_path(identity):
+        row = PATH_TRANSITIONS[_path_finding(storage, sighting, use)]
+    else:
+        row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
+    state = row[list(State).index(storage.state)]
+    return Storage(USED, sighting.inode, sighting.directory) if state is USED else replace(storage, state=state)
+
+
+def _volume_finding(sighting: Sighting) -> Volume:
+    if sighting.is_present:
+        return Volume.CREATED if sighting.is_witnessed else Volume.EXISTS
+    return Volume.REMOVED if sighting.is_witnessed else Volume.ABSENT
+
+
+def _path_finding(storage: Storage, sighting: Sighting, use: Use) -> Path:
+    if sighting.is_present and sighting.is_in_ram:
+        return Path.IN_RAM
+    if storage.is_original(sighting):
+        if sighting.is_present:
+            return Path.ORIGINAL
+        return Path.DRAINED if sighting.source in use.in_use else Path.CLEARED
+    if sighting.is_present:
+        if sighting.is_new:
+            return Path.FILLED
+        return Path.STARTED_ON_FILES if use.has_started else Path.RESTORED
+    # Docker creates what a container mounts, so one that runs without it still has the directory that was moved away.
+    return Path.STARTED_ON_EMPTY if use.has_started and sighting.inode else Path.GONE
+
+
+def _is_wiped(claim: DataClaim, seen: Sightings) -> bool:
+    """The user has removed the volumes. An agent in a container sees no path, so a claim to one stays."""
+    return any(sighting.is_witnessed for sighting in seen.values()) and not any(map(is_path, claim.storage))
+
+
+def _is_blank(claim: DataClaim, seen: Sightings, use: Use) -> bool:
+    """The service has only empty directories, as after a failed first start. A forced move awaits its backup."""
+    if claim.replaces or not claim.storage or any(identity in use.in_use for identity in claim.storage):
+        return False
+    return all(name in seen and seen[name].inode and not seen[name].is_present for name in claim.storage)
+
+
+def _with_states(claim: DataClaim, storage: Mapping[str, Storage]) -> DataClaim:
+    used = {identity: it for identity, it in storage.items() if it.state is not UNUSED}
+    directories = tuple(it.directory for it in used.values())
     return replace(
         claim,
-        has_data=bool(used) or (claim.has_data and not is_wiped),
         used=tuple(used),
-        inodes=tuple(used.values()),
-        missing=tuple(missing),
-        lost=tuple(missing if has_started else lost),
+        inodes=tuple(it.inode for it in used.values()),
+        directories=directories if any(directories) else (),
+        missing=tuple(identity for identity, it in used.items() if it.state is not USED),
+        emptied=tuple(identity for identity, it in used.items() if it.state is EMPTIED),
+        lost=tuple(identity for identity, it in used.items() if it.state is LOST),
     )
-
-
-def _used(claim: DataClaim) -> dict[str, int]:
-    return dict.fromkeys(claim.used, 0) | dict(zip(claim.used, claim.inodes, strict=False))

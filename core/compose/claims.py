@@ -10,7 +10,7 @@ between the others, because replicas and unrelated projects of one name each hav
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from core.facts.types import DataClaimRecord
@@ -50,6 +50,10 @@ class DataClaim(DataClaimRecord):
     def has_replica_on(self, host: str) -> bool:
         """Return whether the user has placed the service on another host too, with data of its own."""
         return host != self.host and host in self.placed_on and self.host in self.placed_on
+
+    def shares_a_host(self, named: Collection[str]) -> bool:
+        """Return whether a placement is of the same project, given its hosts. A host has only one project of a name."""
+        return any(host in named for host in (self.host, *self.named))
 
     def ends(self, other: DataClaim) -> bool:
         """Return whether this claim replaces another of the same project."""

@@ -37,7 +37,7 @@ REPLACED_MAX = 16
 class Declarations(Component):
     """Maintains this host's `ProjectRecord`s. They last until the files have been read again."""
 
-    def __init__(self, context: Context, tracker: Tracker, inventory: Inventory) -> None:
+    def __init__(self, context: Context, tracker: Tracker, inventory: Inventory, claims: ClaimUpkeep) -> None:
         self._context = context
         self._tracker = tracker
         self._inventory = inventory
@@ -48,7 +48,7 @@ class Declarations(Component):
         self._unpublished: dict[str, tuple[str, str]] = {}
         """The project and the service of each container that has no fact, by its ID."""
         self._predecessors = Memo(context.facts, self._find_predecessors)
-        self._claims = ClaimUpkeep(context, tracker)
+        self._claims = claims
 
     def problems(self) -> Iterator[ReportedProblem]:
         """Yield the projects whose declarations other hosts do not get."""

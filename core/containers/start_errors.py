@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from core.wording.refused_starts import REFUSED
+
 OTHER = "other"
 
 
@@ -21,6 +23,7 @@ class Category(NamedTuple):
 
 
 CATEGORIES = {
+    "wrong-data": Category("it would not have its data", (REFUSED,)),
     "port-in-use": Category(
         "a port that it publishes is already in use",
         (

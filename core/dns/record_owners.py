@@ -13,14 +13,15 @@ from typing import NamedTuple
 from core.containers.description import READY
 from core.containers.index import current_hosts, state_at, state_of
 from core.context import Context
-from core.defaults import COMPOSE_PROJECT
+from core.defaults import COMPOSE_PROJECT, IFNAME
 from core.dns.fqdn import is_within, key_of, problem_of
 from core.dns.placed_names import PlacedNames
 from core.dns.records import EXPORTED, is_in_network, network_key, records_of, zone_key
+from core.dns.withheld_names import WithheldNames
 from core.facts.causes import Cause
 from core.facts.derived import Index, Memo
-from core.facts.keys import read_workload_key, workload_key
-from core.facts.types import ContainerRecord, NameRecord, WorkloadRecord
+from core.facts.keys import attachment_key, read_workload_key, workload_key
+from core.facts.types import AttachmentRecord, ContainerRecord, NameRecord, WorkloadRecord
 from core.types import PeerName
 
 PROJECT_LABEL = f"{COMPOSE_PROJECT}="
@@ -80,6 +81,14 @@ class RecordOwners:
         """Return whether a record is on a named network, and of a service that this host has placed on its host."""
         container = self._container(peer, record.container) if is_in_network(record) else None
         return container is not None and placed.includes(peer, container.project, container.service)
+
+    def is_withheld(self, peer: PeerName, record: NameRecord, withheld: WithheldNames) -> bool:
+        """Return whether a record is of a Compose service that would have the wrong data for this host's clients."""
+        container = self._container(peer, record.container) if withheld and record.why.cause is Cause.ATTACH else None
+        if container is None:
+            return False
+        attachment = self._context.facts.get(peer, attachment_key(record.container, IFNAME), AttachmentRecord)
+        return withheld.includes(peer, container.project, container.service, attachment.network if attachment else "")
 
     def projects_reserving(self, name: str) -> tuple[str, ...]:
         """Return the projects that reserve a name, ascending. Unreachable hosts count until they are removed."""

@@ -41,6 +41,7 @@ from core.dns.records import (
     zone_key,
 )
 from core.dns.status import NameStatus
+from core.dns.withheld_names import WithheldNames
 from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.facts.causes import Mark
@@ -67,6 +68,7 @@ class Zone(Component):
         self._by_name: Index[str, Record] = Index(context.facts, KINDS, self._names_of, keeps_changes=True)
         self._owners = RecordOwners(context)
         self._placed = PlacedNames(context)
+        self._withheld = WithheldNames(context)
         self._served: dict[str, NameAnswers] = {}
         self._described: dict[str, tuple[NameStatus, ...]] = {}
         """The status of names that have not changed since the last request. Monitoring polls every few seconds."""
@@ -121,7 +123,7 @@ class Zone(Component):
             self._mark_changed(peer)
         self._links.clear()
         self._changed.add_all((*self._by_name.take_changes(), *self._owners.refresh()))
-        for peer in self._placed.refresh():
+        for peer in (*self._placed.refresh(), *self._withheld.refresh()):
             self._mark_changed(peer)
         self._send_changes()
 
@@ -218,6 +220,8 @@ class Zone(Component):
         unreachable: list[HostAnswer] = []
         domain = self._context.config.domain
         for (peer, _), record in self._records_of(key):
+            if isinstance(record, NameRecord) and self._owners.is_withheld(peer, record, self._withheld):
+                continue
             if not self._hold.is_present(peer):
                 if isinstance(record, NameRecord) and self._owners.is_placed(peer, record, self._placed):
                     unreachable.append(self._host_answer(peer, record))

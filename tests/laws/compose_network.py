@@ -221,8 +221,9 @@ class Network:
             line = declaration_line.encode(replace(machine.contents.declaration, digest="1"))
             declarations = (declaration_line.decode("shop", line.encode()),)
         sources = claimed_sources(declarations, self._host(machine).replica.facts)
-        paths = (Sighting(source, source in machine.paths_with_files) for source in sources if source[0] == "/")
-        return ProjectsDeclared(declarations, (*machine.watch.sightings(sources), *paths))
+        for path in (source for source in sources if source[0] == "/"):
+            machine.watch.path_seen(Sighting(path, path in machine.paths_with_files))
+        return ProjectsDeclared(declarations, machine.watch.sightings(sources))
 
     def _apply(self, machine: Machine, event: Event) -> None:
         self._sim.world.apply(self._host(machine), event)

@@ -150,6 +150,10 @@ class Docker:
         """Start a container, unless it is already running."""
         await self._request("POST", f"/containers/{container}/start")
 
+    async def stop(self, container: str, timeout_s: int | None = None) -> None:
+        """Stop a container, by default with its own grace period, unless it is already stopped."""
+        await self._request("POST", f"/containers/{container}/stop" + ("" if timeout_s is None else f"?t={timeout_s}"))
+
     async def kill(self, container: str) -> None:
         """Kill a container."""
         await self._request("POST", f"/containers/{quote(container, safe='')}/kill")

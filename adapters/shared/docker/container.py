@@ -145,6 +145,11 @@ class DockerContainer(NamedTuple):
         return self.has_flag(IGNORE_HEALTH)
 
     @property
+    def has_restart_policy(self) -> bool:
+        """Whether Docker may start it by itself."""
+        return self.restart_policy in ("always", "unless-stopped", "on-failure")
+
+    @property
     def has_exited_cleanly(self) -> bool:
         """Whether it has exited with 0, and has no restart policy of a server."""
         is_job = self.restart_policy not in ("always", "unless-stopped")

@@ -15,7 +15,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from core.compose.claim_facts import claims_by_project
-from core.compose.claims import DataClaim
 from core.compose.declared import project_records
 from core.containers.index import is_docker_down
 from core.facts.index import FactIndex
@@ -30,6 +29,7 @@ from core.views.projects.causes import ordered_causes, replica_cause, restatemen
 from core.views.projects.declared_project import CHECK, DeclaredProject, with_outcome
 from core.views.projects.inferred import Replicas
 from core.views.projects.placements import Placements
+from core.views.projects.refusals import Refusals
 from core.views.projects.replicas import HostStates, ServiceReplica, is_reached, service_replicas
 from core.views.projects.types import (
     DEGRADED,
@@ -56,13 +56,14 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
     grouped: dict[str, dict[str, list[ServiceReplica]]] = {}
     for replica in replicas:
         grouped.setdefault(replica.project, {}).setdefault(replica.service, []).append(replica)
-    running_in = _projects_by_service(grouped)
+    running_in, refusals = _projects_by_service(grouped), Refusals(facts)
 
     projects, problems, declared_networks = {}, list[ReportedProblem](), OrderedSet[str]()
     for name, own in sorted(grouped.items()):
         placements = Placements(facts, records.get(name, {}), hosts)
         declared_networks.add_all(sorted(placements.networks))
-        judge = _Judge(facts, states, name, own, placements, status.config.domain, claims.get(name, ()))
+        data = DataClaims(facts, claims.get(name, ()), placements, refusals)
+        judge = _Judge(facts, states, name, own, placements, status.config.domain, data)
         if judge.services:
             found = list(judge.problems(running_in))
             projects[name] = judge.project(found)
@@ -112,11 +113,11 @@ class _Judge:
         replicas: Replicas,
         placements: Placements,
         domain: str,
-        claims: Sequence[DataClaim],
+        data: DataClaims,
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._domain = domain
-        data = DataClaims(facts, claims, placements)
+        self._refusals = data.refusals
         self._without_data = list(data.without_data(replica for own in replicas.values() for replica in own))
         self._hosts_without_data = [found.replica.peer for found in self._without_data]
         self._declared = DeclaredProject(facts, states, name, placements, data) if placements.declarations else None
@@ -128,12 +129,14 @@ class _Judge:
         hosts = (PeerName(host) for service in self.services for host in service.hosts)
         self._without_docker = [peer for peer in dict.fromkeys(hosts) if is_docker_down(facts, peer)]
         shown = (replica for service in self.services for replica in service.replicas)
-        self._is_stopped = not self._without_docker and not any(it.is_running or it.has_crashed for it in shown)
+        is_wanted = any(it.is_running or it.has_crashed or self._refusals.of(it) for it in shown)
+        self._is_stopped = not self._without_docker and not is_wanted
 
     def problems(self, running_in: Mapping[str, OrderedSet[str]]) -> Iterator[ProjectProblem]:
         """Yield the project's problems, given the projects in which each service runs."""
         for found in self._without_data:
             yield ProjectProblem(found.problem(CHECK), (found.replica.service,))
+        yield from self._refusals.problems((it for service in self.services for it in service.replicas), CHECK)
         if self._declared is not None and not self._is_stopped:
             yield from self._declared.problems(self.services)
         for service in self._spanning:
@@ -232,6 +235,9 @@ class _Judge:
         names = {service.name.lower() for service in failing}
         roots, symptoms = [], []
         for replica in (replica for service in failing for replica in service.replicas):
+            if refused := self._refusals.cause(replica):
+                roots.append(refused)
+                continue
             described = replica_cause(replica, nickname(self._facts, replica.peer))
             if described is None:
                 continue

@@ -9,6 +9,7 @@ from core.containers.index import ready_or_all
 from core.dns.placed_names import PlacedNames
 from core.dns.record_owners import RecordOwners
 from core.dns.records import is_in_network
+from core.dns.withheld_names import WithheldNames
 from core.facts.keys import read_name_key
 from core.facts.types import NameRecord, PortRecord, TextRecord
 from core.types import Address, PeerName, address_text
@@ -48,6 +49,9 @@ def matching_names(evidence: Evidence, text: str) -> tuple[str, ...]:
     return (*((own,) if own in names(evidence) else ()), *sorted(matches - {own})[:NETWORKS_MAX])
 
 
+WRONG_DATA = "withheld: another host has taken its service, or it belongs to another project of the same name"
+
+
 def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain a name."""
     hosts = [fact for fact in evidence.live(NameRecord) if fact.body.name.lower() == name]
@@ -55,10 +59,12 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     texts = [fact for fact in evidence.live(TextRecord) if fact.body.name.lower() == name]
     owners = RecordOwners(evidence.past.context)
     states = {fact: owners.of(fact.peer, fact.body).state for fact in hosts}
-    shown = ready_or_all((fact, states[fact] == READY) for fact in hosts if not _withheld(evidence, fact.peer))
-    placed = PlacedNames(evidence.past.context)
+    placed, wrong_data = PlacedNames(evidence.past.context), WithheldNames(evidence.past.context)
     placed.refresh()
-    last_known = [] if shown else [it for it in hosts if owners.is_placed(it.peer, it.body, placed)]
+    wrong_data.refresh()
+    usable = [fact for fact in hosts if not owners.is_withheld(fact.peer, fact.body, wrong_data)]
+    shown = ready_or_all((fact, states[fact] == READY) for fact in usable if not _withheld(evidence, fact.peer))
+    last_known = [] if shown else [it for it in usable if owners.is_placed(it.peer, it.body, placed)]
     shown = shown or last_known
     withheld, is_any_ready = len(hosts) - len(shown), any(states[fact] == READY for fact in shown)
     addresses = dict.fromkeys(address_text(Address(fact.body.address)) for fact in shown)
@@ -71,6 +77,9 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
         why = str(fact.body.why) + evidence.heard(fact, fact.body.at_ms)
         text = f"{evidence.of(fact.peer)} registered {target} for {fact.body.container} ({why})"
         steps.append(Step(text, fact.body.at_ms, fact.cited, is_main=True))
+        if fact not in usable:
+            steps.append(Step(WRONG_DATA, depth=1, is_main=True))
+            continue
         if fact in last_known:
             reason = f"served although {evidence.of(fact.peer)} is unreachable, because the service is placed there"
             steps.append(Step(reason, depth=1, is_main=True))

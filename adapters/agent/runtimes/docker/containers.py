@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -13,9 +13,11 @@ from aiohttp import web
 from adapters.agent.dns.relays import Relays
 from adapters.agent.http.form import read_form
 from adapters.agent.part import AgentPart, Audience, Route, StartError
+from adapters.agent.runtimes.docker.container_control import ContainerControl
 from adapters.agent.runtimes.docker.declaration_files import DeclarationWatch
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules, SetRules
 from adapters.agent.runtimes.docker.gateway_watch import GatewayWatch, Guard
+from adapters.agent.runtimes.docker.start_evidence import StartEvidence
 from adapters.agent.runtimes.docker.start_hold import StartHold
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher, Report
 from adapters.shared.container_ids import DOCKER_ID
@@ -28,6 +30,7 @@ from adapters.shared.options.discovery import DiscoveryOptions
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from core.defaults import ENDPOINT, IFNAME
+from core.effects import Effect, StartContainer, StopContainer
 from core.events import ContainersListed, ProjectsDeclared
 from core.facts.types import ContainerRecord, LocalContainerRecord, ProjectRecord
 from core.health.diagnostic import ReportedProblem
@@ -35,6 +38,7 @@ from core.log_level import WriteLog
 from core.policy.workloads import workload_of
 from core.replica import Replica
 from core.views.claims import claim_items
+from core.wording.refused_starts import REFUSED
 
 POLICY_S, POLL_S = 10.0, 0.005
 """How long a container's start waits for the kernel to apply its policies, and the interval between checks."""
@@ -67,6 +71,12 @@ class DockerContainers(AgentPart):
         self._open_gateway_guard = setup.open_gateway_guard
         self._watcher: ContainerWatcher | None = None
         self._gateway: GatewayWatch | None = None
+        self._declarations: DeclarationWatch | None = None
+        self._control: ContainerControl | None = None
+
+    def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:  # each method takes the effect of its kind
+        """Handle `StopContainer` and `StartContainer`."""
+        return {} if self._control is None else {StopContainer: self._control.stop, StartContainer: self._control.start}
 
     def routes(self) -> Iterable[Route]:
         """Return the plugin's route, and that of the claims to data."""
@@ -105,14 +115,14 @@ class DockerContainers(AgentPart):
         self._watcher.on_connected = self._hold.connected
         self._gateway = GatewayWatch(docker, self._open_gateway_guard, self._log)
         self._watcher.on_networks_changed = self._gateway.networks_changed
+        await self._guard_starts(docker, self._watcher)
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        if self._watcher is not None and self._gateway is not None:
-            watch = DeclarationWatch(self._report, self._watcher.storage, self._replica.facts)
+        if self._watcher is not None and self._gateway is not None and self._declarations is not None:
             await asyncio.gather(
                 self._watcher.run(),
-                keep_running("reading placed projects", watch.run),
+                keep_running("reading placed projects", self._declarations.run),
                 keep_running("maintaining the containers' gateway rules", self._watcher.gateway_rules.run),
                 keep_running("releasing the ports of starting containers", self._hold.run),
                 keep_running("guarding Docker's gateway bridge", self._gateway.follow_kernel),
@@ -124,8 +134,18 @@ class DockerContainers(AgentPart):
         if self._watcher is not None:
             await self._watcher.close()
 
+    async def _guard_starts(self, docker: Docker, watcher: ContainerWatcher) -> None:
+        """Docker starts once the agent is ready, and a database fills a bare mount point within a second."""
+        self._declarations = DeclarationWatch(self._report, watcher.storage, self._replica.facts)
+        self._control = ContainerControl(docker, self._replica.starts, watcher.begin, self._log)
+        watcher.evidence = StartEvidence(self._declarations, watcher.storage)
+        watcher.why_refused = self._replica.starts.answer_for
+        await self._declarations.read_all()
+
     async def _show_claims(self, _request: web.Request) -> web.Response:
         """A host that has not caught up may lack any claim, including its own."""
+        if self._declarations is not None:
+            await self._declarations.read_all()
         is_in_sync, facts = self._replica.mesh.in_sync, self._replica.facts.snapshot()
         return web.json_response({"InSync": is_in_sync, "Claims": await asyncio.to_thread(claim_items, facts)})
 
@@ -138,7 +158,8 @@ class DockerContainers(AgentPart):
         if not all(map(DOCKER_ID.fullmatch, (join.endpoint, join.container or join.endpoint))):
             return web.Response(status=400, text="the ID of the container or endpoint is malformed\n")
         if self._watcher is not None:
-            await self._watcher.join(join)
+            if why := await self._watcher.join(join):
+                return web.Response(status=409, text=f"{REFUSED} this container: {why}\n")
             if self._relays is not None and join.sandbox and self._watcher.describer.has_relay(join.network):
                 await self._relays.install(ENDPOINT + join.endpoint, join.sandbox)
             if why := await self._protect(join):

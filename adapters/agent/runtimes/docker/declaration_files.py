@@ -10,7 +10,7 @@ import contextlib
 import os
 import re
 import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -46,41 +46,71 @@ class DeclarationWatch:
         self._reported: ProjectsDeclared | None = None
 
     async def run(self) -> None:
-        """Report at the start and after each change, until cancelled."""
+        """Report each change, until cancelled."""
         while True:
-            await self._read()
+            await self._poll()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(POLL_S):
                     await self._storage.has_news.wait()
             if self._storage.has_news.is_set():
                 self._storage.has_news.clear()
                 for _ in range(QUICK_POLLS):
-                    await self._read()
+                    await self._poll()
                     await asyncio.sleep(POLL_S / QUICK_POLLS)
 
-    async def _read(self) -> None:
+    async def read_all(self) -> None:
+        """Read the files and every claimed path, and report them."""
+        self._read_files()
+        await self._storage.read_paths(filter(is_path, self._sources))
+
+    def paths_of(self, project: str, service: str) -> list[str] | None:
+        """Read the files again, and return the claimed paths of a service; None if its project is not placed here."""
+        self._read_files()
+        if not any(item.project == project and item.placement for item in self._declarations):
+            self._report_changes()
+            return None
+        claimed = _claimed(self._declarations, self._facts)
+        own = (identity for *key, storage in claimed if key == [project, service] for identity in storage)
+        return list(dict.fromkeys(filter(is_path, own)))
+
+    async def _poll(self) -> None:
+        self._read_files()
+        missing = frozenset(path for _, record in _own_claims(self._facts) for path in record.missing)
+        paths = filter(is_path, self._sources)
+        await self._storage.read_paths([it for it in paths if it in missing or not self._storage.has_files(it)])
+
+    def _read_files(self) -> None:
         self._declarations = self._files.read()
         self._sources = claimed_sources(self._declarations, self._facts)
-        self._storage.paths = tuple(filter(is_path, self._sources))
+        self._storage.watch_only(frozenset(self._sources))
         self._storage.on_change = self._report_changes
-        await self._storage.read_paths()
-        self._report_changes()
 
     def _report_changes(self) -> None:
-        event = ProjectsDeclared(self._declarations, self._storage.sightings(self._sources))
+        storage = self._storage
+        sightings = storage.sightings(self._sources)
+        event = ProjectsDeclared(self._declarations, sightings, storage.has_volumes, self._files.has_read_all)
         if event != self._reported:
             self._reported = event
             self._report(event)
 
 
 def claimed_sources(declarations: Iterable[Declaration], facts: FactIndex) -> list[str]:
-    """Return the storage to watch. A claim may have no file, as on a reinstalled host."""
+    """Return the storage to watch."""
+    claimed = _claimed(declarations, facts)
+    return sorted({source_of(project, service, it) for project, service, storage in claimed for it in storage})
+
+
+def _claimed(declarations: Iterable[Declaration], facts: FactIndex) -> list[tuple[str, str, tuple[str, ...]]]:
+    """Return each project and service with its storage. A claim may have no file, as on a reinstalled host."""
     claimed = [(item.project, it.service, it.storage) for item in declarations for it in item.claims]
+    return claimed + [(project, service, record.storage) for (project, service), record in _own_claims(facts)]
+
+
+def _own_claims(facts: FactIndex) -> Iterator[tuple[tuple[str, str], DataClaimRecord]]:
     for key, record in facts.of(PeerName(facts.me.peer), DataClaimRecord):
         project, service, holder = read_data_key(key)
         if holder == facts.me.peer:
-            claimed.append((project, service, record.storage))
-    return sorted({source_of(project, service, it) for project, service, storage in claimed for it in storage})
+            yield (project, service), record
 
 
 class DeclarationFiles:
@@ -90,9 +120,11 @@ class DeclarationFiles:
         self._directory = directory
         self._known: dict[tuple[str, int, int], Declaration] = {}
         """By name, inode and time of the last change."""
+        self.has_read_all = False
 
     def read(self) -> tuple[Declaration, ...]:
         """Return a declaration for each file, by project."""
+        self.has_read_all = False
         try:
             names = sorted(os.listdir(self._directory))
         except (FileNotFoundError, NotADirectoryError):
@@ -114,7 +146,7 @@ class DeclarationFiles:
                 known[match[0], 0, 0] = Declaration(match[1], error=f"is beyond the limit of {PROJECTS_MAX} projects")
             else:
                 known[key] = self._known.get(key) or self._read_file(match[1], status)
-        self._known = known
+        self._known, self.has_read_all = known, len(known) <= PROJECTS_MAX
         return tuple(known.values())
 
     def _read_file(self, project: str, status: os.stat_result) -> Declaration:

@@ -1,27 +1,36 @@
 """Watches the volumes and paths that this host has claimed, for `core.compose.claimed_storage`.
 
 Volumes are listed once for each connection to Docker, and then followed by their events alone. A later list could show
-that a volume is gone before its event does, and a deliberate deletion would look like a loss.
+that a volume is gone before its event does, and a deliberate deletion would look like a loss. A path is read when a
+container starts or stops, and is polled only while it lacks its files.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
 
+from adapters.agent.runtimes.docker.disk_reads import DiskReads
+from adapters.agent.runtimes.docker.path_sightings import sighting_of
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.storage import GENERATED_NAME, PLACEHOLDERS
-from core.compose.claimed_storage import source_of
+from adapters.shared.docker.storage import GENERATED_NAME
+from core.compose.claimed_storage import is_path, source_of
 from core.containers.description import ANONYMOUS, Sighting
 
 REMEMBERED_MAX = 4096
 """The volumes whose last event is remembered, and the anonymous ones whose service is. A CI host churns thousands."""
-INSPECTION_S = 1.0
-"""How long a dying disk may delay the report."""
-RUNTIME_SUFFIXES = (".pid", ".lock")
-"""A service deletes such files when it stops, as it does its sockets. At a shutdown, the agent cannot see that."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Emptiness:
+    """When a path was last seen without files."""
+
+    directory: str
+    """Empty if the path did not exist."""
+    is_unwatched: bool
+    """Docker was not connected. It starts containers before it responds."""
 
 
 class StorageWatch:
@@ -32,17 +41,22 @@ class StorageWatch:
         """Called after each change, before the next event can undo it."""
         self.has_news = asyncio.Event()
         """Set when Compose is at work, so that the files and paths are worth reading more often."""
-        self.paths: tuple[str, ...] = ()
-        """Those to read."""
+        self.disks = DiskReads()
+        self.volume_events = 0
         self._volumes: dict[str, None] | None = None
         """None while Docker is not connected."""
         self._witnessed: dict[str, bool] = {}
         """The volumes that were created or removed during this connection, with whether that was a first creation."""
         self._anonymous: dict[str, str] = {}
         """The names of anonymous volumes, by source. They outlast their containers."""
-        self._path_states: dict[str, Sighting] = {}
-        self._reading = asyncio.Lock()
-        self._inspection: asyncio.Future[list[Sighting]] | None = None
+        self._paths: dict[str, Sighting] = {}
+        """Without those that hang, or cannot be read."""
+        self._emptiness: dict[str, _Emptiness] = {}
+
+    @property
+    def has_volumes(self) -> bool:
+        """Whether Docker is connected, and has listed them."""
+        return self._volumes is not None
 
     def listed(self, volumes: Iterable[str] | None) -> None:
         """Start over with Docker's volumes; None if Docker does not respond."""
@@ -52,6 +66,7 @@ class StorageWatch:
 
     def volume_changed(self, name: str, *, exists: bool) -> None:
         """Handle an event. Docker also reports `create` for a volume that exists."""
+        self.volume_events += 1
         if self._volumes is None or (exists and name in self._volumes):
             return
         if exists:
@@ -75,57 +90,58 @@ class StorageWatch:
         while len(self._anonymous) > REMEMBERED_MAX:
             del self._anonymous[next(iter(self._anonymous))]
 
-    async def read_paths(self) -> None:
-        """Read the paths again. While that blocks, they keep their last state, and no further thread starts."""
-        if not self.paths and not self._path_states:
-            return
-        async with self._reading:
-            if self._inspection is not None and not self._inspection.done():
-                return
-            self._inspection = asyncio.ensure_future(asyncio.to_thread(_inspect, self.paths))
-            self._inspection.add_done_callback(self._paths_read)
-            await asyncio.wait([self._inspection], timeout=INSPECTION_S)
+    def pruned(self, remaining: Collection[str]) -> None:
+        """Take the volumes that a prune has left. Docker 20.10 sends no event for each one that it removes."""
+        for name in [name for name in self._volumes or () if name not in remaining]:
+            self.volume_changed(name, exists=False)
 
-    def sightings(self, sources: Iterable[str]) -> tuple[Sighting, ...] | None:
-        """Return the state of those sources of which it is known; None while Docker is not connected."""
+    def watch_only(self, paths: Collection[str]) -> None:
+        """Forget all other paths."""
+        self._paths = {path: it for path, it in self._paths.items() if path in paths}
+        self._emptiness = {path: it for path, it in self._emptiness.items() if path in paths}
+
+    def has_files(self, path: str) -> bool:
+        """Return whether a path had files when it was last read."""
+        return path in self._paths and self._paths[path].is_present
+
+    def former_directory(self, path: str) -> str:
+        """Return the empty directory that a path was, if it has since become another one with files."""
+        former = self._emptiness[path].directory if self.has_files(path) and path in self._emptiness else ""
+        return former if former and former != self._paths[path].directory else ""
+
+    async def read_paths(self, paths: Iterable[str]) -> None:
+        """Read some paths again, within a bounded time."""
+        await asyncio.gather(*map(self._read_path, paths))
+        self.on_change()
+
+    def path_seen(self, sighting: Sighting) -> None:
+        """Record the state of a path."""
+        path, emptiness = sighting.source, self._emptiness.get(sighting.source)
+        if not sighting.is_present:
+            self._emptiness[path] = _Emptiness(sighting.directory, is_unwatched=not self.has_volumes)
+        elif emptiness is not None and emptiness.is_unwatched:
+            # Docker creates a directory that does not exist.
+            self._emptiness[path] = replace(emptiness, directory=emptiness.directory or sighting.directory)
+            sighting = replace(sighting, is_new=emptiness.directory in ("", sighting.directory))
+        self._paths[path] = sighting
+
+    def sightings(self, sources: Iterable[str]) -> tuple[Sighting, ...]:
+        """Return the state of those sources of which it is known."""
+        known = (self._paths.get(source) if is_path(source) else self._volume(source) for source in sources)
+        return tuple(filter(None, known))
+
+    async def _read_path(self, path: str) -> None:
+        if sighting := await self.disks.read(path, partial(sighting_of, path)):
+            self.path_seen(sighting)
+        else:
+            self._paths.pop(path, None)
+
+    def _volume(self, source: str) -> Sighting | None:
         if self._volumes is None:
             return None
-        sightings = []
-        for source in sources:
-            name = self._anonymous.get(source, source)
-            exists, is_witnessed = name in self._volumes, name in self._witnessed
-            if source in self._path_states:
-                sightings.append(self._path_states[source])
-            elif "/" not in source or exists or is_witnessed:
-                # A service gets a new anonymous volume after each `down`, so an absent one is not missing.
-                is_new = self._witnessed.get(source, False)
-                sightings.append(Sighting(source, exists, is_witnessed, is_new=is_new))
-        return tuple(sightings)
-
-    def _paths_read(self, inspection: asyncio.Future[list[Sighting]]) -> None:
-        if not inspection.cancelled():
-            self._path_states = {sighting.source: sighting for sighting in inspection.result()}
-            self.on_change()
-
-
-def _inspect(paths: Iterable[str]) -> list[Sighting]:
-    return list(map(_sighting_of, paths))
-
-
-def _sighting_of(path: str) -> Sighting:
-    try:
-        status = os.stat(path)
-        if not stat.S_ISDIR(status.st_mode):
-            return Sighting(path, status.st_size > 0, inode=status.st_ino)
-        with os.scandir(path) as entries:
-            return Sighting(path, any(map(_is_lasting, entries)), inode=status.st_ino)
-    except (FileNotFoundError, NotADirectoryError):
-        return Sighting(path, False)
-    except (OSError, ValueError):
-        # As for the command, a path that cannot be read has files.
-        return Sighting(path, True)
-
-
-def _is_lasting(entry: os.DirEntry[str]) -> bool:
-    is_special = not (entry.is_symlink() or entry.is_file() or entry.is_dir())
-    return not (is_special or entry.name in PLACEHOLDERS or entry.name.endswith(RUNTIME_SUFFIXES))
+        name = self._anonymous.get(source, source)
+        exists, is_witnessed = name in self._volumes, name in self._witnessed
+        # A service gets a new anonymous volume after each `down`, so an absent one is not missing.
+        if "/" in source and not exists and not is_witnessed:
+            return None
+        return Sighting(source, exists, is_witnessed, is_new=self._witnessed.get(source, False))

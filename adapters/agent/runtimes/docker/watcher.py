@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable
 
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
+from adapters.agent.runtimes.docker.start_evidence import StartEvidence
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared.docker.client import Docker, DockerError, DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer
@@ -18,6 +19,7 @@ from adapters.shared.docker.describer import Describer, Networks, is_running
 from adapters.shared.docker.events import EventWatcher
 from adapters.shared.docker.networks import Join, Network, network_of
 from adapters.shared.docker.stored_containers import stored_container, stored_containers
+from core.containers.description import Description
 from core.defaults import BUILTIN_NETWORKS, COMPOSE_PROJECT, DOCKER_NETWORK, ENDPOINT, GATEWAY_NETWORK
 from core.events import (
     ContainerInspected,
@@ -27,6 +29,7 @@ from core.events import (
     ContainerStarted,
     DockerLost,
     Event,
+    StartRequested,
 )
 from core.formats.numbers import whole_number
 from core.health.diagnostic import ReportedProblem, warning
@@ -48,7 +51,7 @@ class ContainerWatcher(EventWatcher):
     KINDS = ("container", "network", "volume")
     ACTIONS = (
         *("create", "start", "kill", "die", "stop", "destroy", "rename", "pause", "unpause", "health_status"),
-        *("connect", "disconnect"),
+        *("connect", "disconnect", "prune"),
     )
 
     def __init__(
@@ -60,6 +63,9 @@ class ContainerWatcher(EventWatcher):
         self._report = report
         self.gateway_rules = gateway_rules
         self.storage = StorageWatch()
+        self.evidence: StartEvidence | None = None
+        self.why_refused: Callable[[str], str] = lambda _container: ""
+        """Returns the verdict on the container of the last `StartRequested`."""
         self.on_connected: Callable[[str], None] = lambda _holder: None
         """Gets each endpoint of a running container that has been inspected. Docker has then finished connecting it."""
         self.on_networks_changed: Callable[[], None] = lambda: None
@@ -93,7 +99,9 @@ class ContainerWatcher(EventWatcher):
         container = event.identity if event.kind == "container" else event.attributes.get("container", "")
         if event.action in ("create", "destroy") and COMPOSE_PROJECT in event.attributes:
             self.storage.has_news.set()
-        if event.kind == "volume":
+        if event.kind == "volume" and event.action == "prune":
+            self.begin(self._note_pruned_volumes)
+        elif event.kind == "volume":
             self.storage.volume_changed(event.identity, exists=event.action != "destroy")
         elif event.kind == "network" and event.action in ("create", "destroy"):
             self._networks.clear()
@@ -121,24 +129,46 @@ class ContainerWatcher(EventWatcher):
         """Return what is wrong with Docker's files, and with the addresses and ports of its containers."""
         return [*filter(None, [self._unreadable]), *self._ignored_addresses.values(), *self.gateway_rules.problems()]
 
-    async def join(self, join: Join) -> None:
-        """Describe a container that is joining one of our networks, if it is identified."""
+    async def join(self, join: Join) -> str:
+        """Describe a container that is joining one of our networks, if it is identified; return why it must not."""
         self._joined.update(dict.fromkeys((join.network_id, join.network.name), join.network))
         if not join.container:
-            return
+            return ""
         self._starting.add(join.container)
         await self._read_files_once(join.directory)
-        stored = await self._read_joining(join)
+        stored, why = await self._read_joining(join), ""
         if stored is not None:
             networks = self._known_networks(stored)
             joining = await asyncio.to_thread(self.describer.describe_joining, stored, networks, join)
-            self._report(ContainerStarted(stored.id))
-            self._report(ContainerInspected(joining))
-        if stored is None or is_running(stored):
+            joining = await self._completed(joining, stored, join.directory)
+            if joining.service and not is_running(stored):
+                self._report(StartRequested(joining))
+                why = self.why_refused(stored.id)
+            if not why:
+                self._report(ContainerStarted(stored.id))
+                self._report(ContainerInspected(joining))
+        if stored is None or is_running(stored) or why:
             self._starting.discard(join.container)
         if self.is_connected and join.container not in self._starting:
             # The start may have ended already, and then no further event follows.
             self.begin(self._inspect, join.container)
+        return why
+
+    async def _completed(
+        self, description: Description, container: DockerContainer, directory: str = ""
+    ) -> Description:
+        if self.evidence is None or not description.service:
+            return description
+        return await self.evidence.completed(description, container, directory or await self._docker.directory())
+
+    async def _note_pruned_volumes(self, _container: str) -> None:
+        """A list that an event has overtaken could lack a volume that exists."""
+        events = self.storage.volume_events
+        remaining = await self._docker.volumes()
+        if events == self.storage.volume_events:
+            self.storage.pruned(frozenset(remaining))
+        else:
+            self.begin(self._note_pruned_volumes)
 
     async def _list_volumes(self) -> None:
         """Docker asks each volume plugin, and one that hangs must not stop the watch of containers."""
@@ -183,19 +213,18 @@ class ContainerWatcher(EventWatcher):
         try:
             inspected = await self._docker.container(container)
         except Missing:
-            await self.storage.read_paths()
+            if self.evidence is not None:
+                await self.evidence.removed(container)
             self._ignored_addresses.pop(container, None)
             self.gateway_rules.forget(container)
             self._report(ContainerMissing(container))
             return
-        if inspected.compose_service and not is_running(inspected):
-            # A directory that a service empties as it stops must be reported first, or it would count as lost.
-            await self.storage.read_paths()
         networks = {name: await self._network(name) for name in inspected.networks if name not in BUILTIN_NETWORKS}
         self._ignored_addresses.pop(container, None)
         if problem := _ignored_address(inspected, networks):
             self._ignored_addresses[container] = problem
-        self._report(ContainerInspected(await asyncio.to_thread(self.describer.describe, inspected, networks)))
+        description = await asyncio.to_thread(self.describer.describe, inspected, networks)
+        self._report(ContainerInspected(await self._completed(description, inspected)))
         self.storage.inspected(inspected)
         self.gateway_rules.inspected(inspected, networks)
         for settings in inspected.networks.values() if is_running(inspected) else ():

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.compose.claimed_storage import first_seen, observed, resumed
+from core.compose.claimed_storage import Use, first_seen, observed, resumed
 from core.compose.claims import REPLACED_MAX, DataClaim, in_force, next_generation, replacing
 from core.containers.description import Sighting
 
@@ -21,7 +21,7 @@ REMOVED, CREATED = Sighting("v", False, is_witnessed=True), Sighting("v", True, 
 def after(claim: DataClaim, *sightings: Sighting, is_running: bool = False, has_started: bool = False) -> tuple:
     in_use = claim.storage if is_running else ()
     for sighting in sightings:
-        claim = observed(claim, {sighting.source: sighting}, in_use=in_use, has_started=has_started)
+        claim = observed(claim, {sighting.source: sighting}, Use(in_use, has_started))
     return claim.has_data, bool(claim.missing), bool(claim.lost)
 
 

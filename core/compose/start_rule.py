@@ -1,0 +1,148 @@
+"""Decides whether a container of a placed project may run on this host, whoever starts it.
+
+A wrong refusal is an outage. The rule therefore needs no other host, refuses only services with data, and takes what is
+not known for harmless. `core.compose.start_guard` applies it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum, StrEnum, auto
+
+from core.compose.claim_facts import hosts_of, named_in
+from core.compose.claimed_storage import LOST, MISSING, storage_of
+from core.compose.claims import DataClaim, is_replaced, standing
+from core.containers.description import Description
+from core.facts.types import ProjectRecord
+from core.types import PeerName
+
+
+class Placed(Enum):
+    """Where this host's placement has the service."""
+
+    HERE = auto()
+    FORMERLY = auto()
+    """Elsewhere or nowhere, but the container is older than the placement, so it has been allowed to run."""
+    ELSEWHERE = auto()
+
+
+class Holder(Enum):
+    """Whose claim to the service's data stands."""
+
+    THIS_HOST = auto()
+    OTHER_HOST = auto()
+    NOBODY = auto()
+
+
+class Verdict(StrEnum):
+    """The values of the refusals are part of the wire format."""
+
+    START = ""
+    NOT_PLACED = "not-placed"
+    TAKEN = "taken"
+    NO_STORAGE = "no-storage"
+
+
+# fmt: off
+VERDICTS = {
+    #                   THIS_HOST      OTHER_HOST          NOBODY
+    Placed.HERE:       (Verdict.START, Verdict.TAKEN,      Verdict.START),
+    Placed.FORMERLY:   (Verdict.START, Verdict.TAKEN,      Verdict.START),
+    Placed.ELSEWHERE:  (Verdict.START, Verdict.NOT_PLACED, Verdict.NOT_PLACED),
+}
+"""For a service with data. This host's own storage must also be intact."""
+# fmt: on
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """A container that is about to start, or that runs."""
+
+    container: Description
+    is_running: bool = False
+    had_storage: bool = False
+    """It runs, and nothing was missing when it started."""
+    was_refused: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Judgement:
+    """The result of the rule."""
+
+    verdict: Verdict = Verdict.START
+    subjects: tuple[str, ...] = ()
+    """The volumes and paths that it would lack, or else the hosts of its service."""
+
+
+def judge(start: Start, record: ProjectRecord, claims: Sequence[DataClaim], me: PeerName) -> Judgement:
+    """Judge a container, given this host's placement and the newest claims of its project."""
+    service = start.container.service
+    own = next((claim for claim in claims if (claim.service, claim.peer) == (service, me)), None)
+    others = successors(own, claims) if own else _other_holders(service, record, claims)
+    placed, holder = _placed(start, record), _holder(own, others, claims)
+    if not _has_data(start.container, record, placed, holder):
+        return Judgement()
+    verdict = VERDICTS[placed][list(Holder).index(holder)]
+    if verdict is not Verdict.START:
+        return Judgement(verdict, tuple(claim.host for claim in others) or hosts_of(service, record))
+    lacking = _lacking(start, own) if own and not own.is_ended else ()
+    return Judgement(Verdict.NO_STORAGE, lacking) if lacking else Judgement()
+
+
+def successors(claim: DataClaim, claims: Sequence[DataClaim]) -> list[DataClaim]:
+    """Return the standing claims of the hosts that have taken a service from another, perhaps under a new name."""
+    if claim.is_ended or not is_replaced(claim, claims):
+        return []
+    candidates = (it for it in standing(claims) if it.service == claim.service or it.ends(claim))
+    return [it for it in candidates if it.peer != claim.peer and _excludes(it, claim.host, claim.named)]
+
+
+def _other_holders(service: str, record: ProjectRecord, claims: Sequence[DataClaim]) -> list[DataClaim]:
+    return [it for it in standing(claims) if it.service == service and _excludes(it, record.host, named_in(record))]
+
+
+def _excludes(claim: DataClaim, host: str, named: Sequence[str]) -> bool:
+    """Placements that share no host may be those of unrelated projects, and replicas each have their own data."""
+    return claim.shares_a_host(named) and not claim.has_replica_on(host)
+
+
+def _placed(start: Start, record: ProjectRecord) -> Placed:
+    hosts = hosts_of(start.container.service, record)
+    if record.host in hosts:
+        return Placed.HERE
+    if not hosts and _hosts_of_new_services(record) == (record.host,):
+        return Placed.HERE
+    is_older = start.container.created_ms < record.applied_ms
+    return Placed.FORMERLY if is_older and not start.was_refused else Placed.ELSEWHERE
+
+
+def _hosts_of_new_services(record: ProjectRecord) -> tuple[str, ...]:
+    """A host without `=` gets every service that the arguments do not name."""
+    return tuple(word for word in record.words if "=" not in word) or named_in(record)
+
+
+def _holder(own: DataClaim | None, others: Sequence[DataClaim], claims: Sequence[DataClaim]) -> Holder:
+    if others:
+        return Holder.OTHER_HOST
+    return Holder.THIS_HOST if own in standing(claims) else Holder.NOBODY
+
+
+def _has_data(container: Description, record: ProjectRecord, placed: Placed, holder: Holder) -> bool:
+    if container.service in record.with_data:
+        return True
+    if placed is Placed.HERE and hosts_of(container.service, record):
+        # `weave compose-up` has found none, so another host's claim is to storage that this host's files do not have.
+        return False
+    return bool(container.storage) or holder is not Holder.NOBODY
+
+
+def _lacking(start: Start, claim: DataClaim) -> tuple[str, ...]:
+    """Return the storage that had data, and that a container would mount without it. An edited mount is a choice."""
+    container, storage = start.container, storage_of(claim)
+    if start.had_storage and not container.covered:
+        return ()
+    # A container that runs keeps a directory that is moved away.
+    refused = (LOST,) if start.is_running else (MISSING, LOST)
+    mounted = (identity for identity in container.storage if identity in storage)
+    return tuple(name for name in mounted if storage[name].state in refused or name in container.covered)
