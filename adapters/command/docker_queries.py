@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from adapters.shared.docker.api_version import exchange_with_docker
+from adapters.shared.docker.api_version import docker_field, exchange_with_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
@@ -199,6 +199,11 @@ def send_request_raw(
     """Return the daemon's raw response. No timeout by default. Raises: Missing, DockerError."""
     data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
     return _request(daemon, method, path, data, kind, limit_s)
+
+
+def header_field(daemon: str, path: str, name: bytes) -> str:
+    """Return a header field of the daemon's response to HEAD; empty if it is missing. Raises: DockerError, OSError."""
+    return docker_field(_checked(daemon), path, name, timeout_s=TIMEOUT_S, context=_tls(daemon))
 
 
 def load(daemon: str, image: Path) -> None:

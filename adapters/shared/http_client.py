@@ -72,11 +72,17 @@ async def exchange_async(
 
 
 def response_field(
-    address: str, path: str, name: bytes, *, timeout_s: float | None, context: ssl.SSLContext | None
+    address: str,
+    path: str,
+    name: bytes,
+    *,
+    timeout_s: float | None,
+    context: ssl.SSLContext | None,
+    method: str = "GET",
 ) -> str:
-    """Send a GET request, and return a header field of the response; empty if it is missing. Raises: OSError."""
+    """Send a request, and return a header field of the response; empty if it is missing. Raises: OSError."""
     with connected(address, timeout_s, context) as connection:
-        connection.sendall(head_of("GET", path, 0, ""))
+        connection.sendall(head_of(method, path, 0, ""))
         return parse_field(_receive_to_end(connection), name)
 
 

@@ -38,6 +38,14 @@ def exchange_with_docker(
     )
 
 
+def docker_field(
+    address: str, path: str, name: bytes, *, timeout_s: float, context: ssl.SSLContext | None = None
+) -> str:
+    """Send a HEAD request, and return a header field of the response; empty if it is missing. Raises: OSError."""
+    offered = response_field(address, PING, FIELD, timeout_s=timeout_s, context=context)
+    return response_field(address, _versioned(path, offered), name, timeout_s=timeout_s, context=context, method="HEAD")
+
+
 async def versioned_path(address: str, path: str, *, timeout_s: float, context: ssl.SSLContext | None) -> str:
     """Return a path with the version that the daemon offers now. Raises: OSError."""
     return _versioned(path, await response_field_async(address, PING, FIELD, timeout_s=timeout_s, context=context))

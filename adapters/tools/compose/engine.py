@@ -24,9 +24,11 @@ from adapters.tools.compose.child_output import run_shown
 from adapters.tools.compose.config import ComposeError, Fields, read_config
 from adapters.tools.compose.project import Project, unescaped
 from adapters.tools.compose.situation import DockerNetwork, Image
+from adapters.tools.compose.slow_paths import real_paths
 from core.defaults import COMPOSE_PROJECT
 
 OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
+WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
 GUARD_VARIABLE = "WEAVE_GUARD"
 """Only this command sets it, so a file that requires it makes every other run of Compose fail."""
 
@@ -139,11 +141,11 @@ class Daemon:
 
     def containers(self, project: str, networks: Collection[str] = (), directory: str = "") -> list[DockerContainer]:
         """Return the containers of a project, and all others on these networks or from this real directory."""
-        idents = []
-        for item in self._get("/containers/json?all=1"):
+        items, idents = self._get("/containers/json?all=1"), []
+        real = real_paths((item["Labels"] or {}).get(WORKING_DIR, "") for item in items) if directory else {}
+        for item in items:
             labels = item["Labels"] or {}
-            working_dir = labels.get(f"{COMPOSE_PROJECT}.working_dir")
-            is_from_directory = directory and working_dir and os.path.realpath(working_dir) == directory
+            is_from_directory = real.get(labels.get(WORKING_DIR, "")) == directory
             is_on_network = any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
             if labels.get(COMPOSE_PROJECT) == project or is_on_network or is_from_directory:
                 idents.append(item["Id"])

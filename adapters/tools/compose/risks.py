@@ -28,6 +28,8 @@ class Risk:
     """The other hosts will refuse the same."""
     service: str = ""
     """The service that would move, if that is the risk."""
+    has_safe_remedy: bool = False
+    """The advice covers every case, so `--force` is never the right answer."""
 
 
 def risks_of(
@@ -57,6 +59,13 @@ def risks_of(
 def refusal(risks: Iterable[Risk]) -> list[str]:
     """Return the lines that explain some risks."""
     return [line for risk in risks for line in (risk.text, *risk.advice)]
+
+
+def conclusion(risks: Iterable[Risk]) -> str:
+    """Return the last line of a refusal."""
+    if any(risk.has_safe_remedy for risk in risks):
+        return "Nothing was changed. Do not add --force, which would also turn off every other check."
+    return "Nothing was changed. To continue anyway, add --force."
 
 
 def _wrong_place(project: Project, contents: Contents, situation: Situation) -> Iterator[str]:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
+from functools import partial
 
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
@@ -13,9 +14,11 @@ from adapters.shared.docker.storage import Directories, PathInspector, Volume
 from adapters.tools.compose import agent, identity
 from adapters.tools.compose.engine import Compose, Daemon
 from adapters.tools.compose.files import ENV, ProjectFiles, read_applied, read_claimed
+from adapters.tools.compose.layer_survey import layer_files
 from adapters.tools.compose.origin import differing_services, invocation_of, is_placed
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.situation import Host, Invocation, OtherStart, Situation
+from adapters.tools.compose.slow_paths import read_own, real_paths
 from adapters.tools.compose.stored import Applied
 
 ALL_PROFILES = "--profile=*"
@@ -43,10 +46,10 @@ class Surveyor:
         """Return the current state. Without hosts, the agent is not queried. Raises: Failure, AgentError."""
         project, daemon, me = self.project, self.daemon, hosts[0].name if hosts else ""
         network_names = [network.name for network in project.networks.values()]
-        containers = daemon.containers(project.name, network_names, os.getcwd())
         volumes, applied = daemon.volumes(), read_applied(project.name)
-        sources = _paths_to_inspect(project, containers, volumes, applied)
-        inspect = PathInspector()
+        # Only a first conversion looks for containers of this directory under another project's name.
+        containers = daemon.containers(project.name, network_names, "" if applied else os.getcwd())
+        paths = read_own(PathInspector(), filter(None, _paths_to_inspect(project, containers, volumes, applied)))
         situation = Situation(
             me=me,
             hosts=hosts,
@@ -59,10 +62,11 @@ class Surveyor:
             networks=daemon.networks(),
             volumes=volumes,
             images=daemon.images(project),
-            paths={source: inspect(source) for source in dict.fromkeys(sources) if source},
+            paths=paths,
             directories=Directories(os.getcwd(), os.path.realpath(daemon.info.directory)),
             claims=agent.claims(project.name) if hosts else (),
             claimed=read_claimed(project.name),
+            layer_files=partial(layer_files, daemon.address),
         )
         return identity.translated(project, situation) if hosts else situation
 
@@ -71,7 +75,8 @@ class Surveyor:
         groups: dict[Invocation, list[DockerContainer]] = {}
         for container in containers:
             groups.setdefault(invocation_of(container), []).append(container)
-        has_containers = any(map(project.service_of, containers))
+        may_have_other_name = is_first and not any(map(project.service_of, containers))
+        directories = real_paths(it.directory for it in groups) if may_have_other_name else {}
         for invocation, members in groups.items():
             if is_placed(invocation):
                 continue
@@ -79,7 +84,7 @@ class Surveyor:
                 # After the conversion, a service that the files lack is merely an orphan.
                 members = [it for it in members if is_first or project.service_of(it) in project.services]
                 yield from self._compare(invocation, [it for it in members if project.service_of(it)])
-            elif is_first and not has_containers and os.path.realpath(invocation.directory or "/") == os.getcwd():
+            elif directories.get(invocation.directory) == os.getcwd():
                 services = {container.compose_service for container in members}
                 if common := tuple(name for name in project.services if name in services):
                     yield OtherStart(invocation, common)

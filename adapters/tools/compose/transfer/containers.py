@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -13,6 +12,7 @@ from adapters.shared.docker.container import DockerContainer, Mount, parse_conta
 from adapters.shared.docker.storage import Volume
 from adapters.tools.compose.data import Storage
 from adapters.tools.compose.engine import Daemon
+from adapters.tools.compose.slow_paths import real_paths
 from adapters.tools.compose.transfer.stopping import WITH_DATA_S
 from adapters.tools.compose.transfer.toolbox import IMAGE, LABEL, mount_option
 from core.defaults import COMPOSE_PREFIX
@@ -31,12 +31,14 @@ class Containers:
 
     def all(self) -> list[DockerContainer]:
         """Return those of all projects but our helpers, with the real path of each mount."""
-        volumes, containers = self.daemon.volumes(), []
-        for container in self._inspect_all():
-            mounts = tuple(_resolved(mount, volumes) for mount in container.mounts)
-            if LABEL not in container.labels:
-                containers.append(container._replace(mounts=mounts))
-        return containers
+        volumes = self.daemon.volumes()
+        containers = [container for container in self._inspect_all() if LABEL not in container.labels]
+        real = real_paths(_path_of(mount, volumes) for container in containers for mount in container.mounts)
+
+        def resolved(mount: Mount) -> Mount:
+            return mount._replace(source=real.get(_path_of(mount, volumes), ""))
+
+        return [container._replace(mounts=tuple(map(resolved, container.mounts))) for container in containers]
 
     def set_restart_policy(self, container_id: str, policy: str) -> None:
         """Change whether Docker starts a container by itself."""
@@ -72,6 +74,5 @@ class Containers:
         return [parse_container(document) for document in documents]
 
 
-def _resolved(mount: Mount, volumes: Mapping[str, Volume]) -> Mount:
-    source = (volumes[mount.name].directory if mount.name in volumes else "") or mount.source
-    return mount._replace(source=source and os.path.realpath(source))
+def _path_of(mount: Mount, volumes: Mapping[str, Volume]) -> str:
+    return (volumes[mount.name].directory if mount.name in volumes else "") or mount.source
