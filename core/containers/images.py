@@ -19,3 +19,12 @@ def image_digest(image: str) -> str:
     # Compose 1 names the images that it builds PROJECT_SERVICE, and later versions PROJECT-SERVICE.
     repository = f"{directory}{slash}{name.partition(':')[0]}".replace("_", "-")
     return blake2b(repository.encode(), digest_size=6).hexdigest()
+
+
+def tag_digest(image: str) -> str:
+    """Return the same text for all images with the same tag or pinned digest; empty if the name shows neither."""
+    if not image or IMAGE_ID.fullmatch(image):
+        return ""
+    name, _, pinned = image.partition("@")
+    tag = pinned or name.rpartition("/")[2].partition(":")[2] or "latest"
+    return blake2b(tag.encode(), digest_size=4).hexdigest()

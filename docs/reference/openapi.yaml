@@ -205,6 +205,7 @@ components:
         MissingOn: {type: array, items: {type: string}, description: "Hosts on which it is placed, but has no container"}
         MisplacedOn: {type: array, items: {type: string}, description: Hosts on which it runs against the placement}
         CompletedOn: {type: array, items: {type: string}, description: Hosts that have removed its container after it completed}
+        HostsByImage: {type: array, items: *strings, description: The hosts of each image that its replicas run; empty unless those differ}
         Containers:
           type: array
           items:

@@ -26,11 +26,13 @@ ALL_PROFILES = "--profile=*"
 
 def read_project(compose: Compose, files: Sequence[str]) -> Project:
     """Return the project with all profiles, or with the active ones if they exclude each other. Raises: Failure."""
-    active = compose.config(files)
     try:
-        return Project(compose.config(files, ALL_PROFILES), active=list(active.get("services") or ()))
+        whole = Project(compose.config(files, ALL_PROFILES))
     except Failure:
-        return Project(active, is_partial=True)
+        return Project(compose.config(files), is_partial=True)
+    if not any(service.has_profiles for service in whole.services.values()):
+        return whole
+    return Project(whole.config, active=list(compose.config(files).get("services") or ()))
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,7 @@ from core.log_level import WriteLog
 from core.policy.workloads import workload_of
 from core.replica import Replica
 from core.views.claims import claim_items
+from core.views.placements import placement_items
 from core.wording.refused_starts import REFUSED
 
 POLICY_S, POLL_S = 10.0, 0.005
@@ -147,7 +148,8 @@ class DockerContainers(AgentPart):
         if self._declarations is not None:
             await self._declarations.read_all()
         is_in_sync, facts = self._replica.mesh.in_sync, self._replica.facts.snapshot()
-        return web.json_response({"InSync": is_in_sync, "Claims": await asyncio.to_thread(claim_items, facts)})
+        claims, placements = await asyncio.to_thread(lambda: (claim_items(facts), placement_items(facts)))
+        return web.json_response({"InSync": is_in_sync, "Claims": claims, "Placements": placements})
 
     async def _join(self, request: web.Request) -> web.Response:
         """Respond once the container has its names and policies, as far as it is identified, and its DNS relay."""
