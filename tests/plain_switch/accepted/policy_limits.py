@@ -76,12 +76,12 @@ def replies_through_conntrack_outlive_their_policy(situation: Situation, step: S
 def ingress_rules_let_a_server_finish(situation: Situation, step: Step) -> bool:
     """Without an egress policy, a container's packets for its host's stack are never dropped as replies.
 
-    So a TCP server's segments still reach a masqueraded client that is now denied, whose acknowledgements are dropped.
+    So a server's packets still reach a masqueraded client that is now denied, although that client's are dropped.
     """
     if situation.policy is None or situation.policy.egress is not None:
         return False
     return any(
-        isinstance(call, Connect) and _is_masqueraded(call) and ENDS[call.target].host == ENDS[call.source].gateway
+        _is_masqueraded(call) and ENDS[call.target].host == ENDS[call.source].gateway
         for call in _newly_denied(situation, step)
         if call.target in CONTAINERS
     )
