@@ -8,7 +8,7 @@ from typing import Any
 
 from core.containers.description import READY, STOPPED, Description, Endpoint
 from core.defaults import ENDPOINT
-from core.effects import Effect, Send, ServeNames, SetTimer
+from core.effects import Effect, Send, ServeNames, SetTimer, StartContainer, StopContainer
 from core.events import ContainerGone, ContainerInspected, ContainersListed, LinkUp
 from core.ipam.address_range import universe_of
 from core.protocol.messages import Message
@@ -27,6 +27,7 @@ class ConnectedHost(DockerHost):
         self.unsent: list[Message] = []
         self.timers: dict[str, int | None] = {}
         self.pushed: list[ServeNames] = []
+        self.controls: list[StopContainer | StartContainer] = []
         super().__init__(universe=universe_of(RANGE), **settings)
         self.happens(ContainersListed(()))
 
@@ -38,6 +39,8 @@ class ConnectedHost(DockerHost):
                 self.timers[effect.name] = effect.due_ms
             case ServeNames():
                 self.pushed.append(effect)
+            case StopContainer() | StartContainer():
+                self.controls.append(effect)
         super().run_effect(effect)
 
     def settle(self) -> None:

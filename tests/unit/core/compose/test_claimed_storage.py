@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.compose.claimed_storage import Use, first_seen, observed, resumed
+from core.compose.claimed_storage import State, Storage, Use, first_seen, observed, resumed, storage_of
 from core.compose.claims import REPLACED_MAX, DataClaim, in_force, next_generation, replacing
 from core.containers.description import Sighting
 
@@ -45,6 +45,71 @@ def test_a_directory_is_missing_unless_its_service_has_emptied_it() -> None:
     assert after(DIRECTORY, Sighting("/d", False, inode=7)) == (True, True, False)
     assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True) == (True, True, False)
     assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True, has_started=True) == (True, True, True)
+
+
+def in_state(state: State, identity: str) -> DataClaim:
+    def listed(*states: State) -> tuple[str, ...]:
+        return (identity,) * (state in states)
+
+    return replace(
+        USED,
+        storage=(identity,),
+        used=(identity,) * (state is not State.UNUSED),
+        directories=("original",) * (state is not State.UNUSED),
+        missing=listed(State.EMPTIED, State.MISSING, State.LOST),
+        emptied=listed(State.EMPTIED),
+        lost=listed(State.LOST),
+    )
+
+
+ORIGINAL, OTHER = Sighting("/d", True, inode=2, directory="original"), Sighting("/d", True, inode=2, directory="other")
+IDLE, RUNNING, STARTED = Use(), Use(("/d",)), Use(("/d",), has_started=True)
+
+
+@pytest.mark.parametrize(
+    ("sighting", "use", "expected"),
+    [
+        (BACK, IDLE, "USED USED USED USED LOST"),
+        (CREATED, IDLE, "USED USED LOST LOST LOST"),
+        (REMOVED, IDLE, "UNUSED UNUSED MISSING MISSING LOST"),
+        (GONE, IDLE, "UNUSED MISSING MISSING MISSING LOST"),
+        (ORIGINAL, STARTED, "USED USED USED USED USED"),
+        (replace(ORIGINAL, is_present=False), RUNNING, "UNUSED UNUSED UNUSED UNUSED UNUSED"),
+        (replace(ORIGINAL, is_present=False), IDLE, "UNUSED EMPTIED EMPTIED EMPTIED EMPTIED"),
+        (OTHER, RUNNING, "USED USED USED USED LOST"),
+        (OTHER, STARTED, "USED USED USED LOST LOST"),
+        (replace(OTHER, is_new=True), IDLE, "USED LOST LOST LOST LOST"),
+        (replace(OTHER, is_present=False), STARTED, "UNUSED LOST LOST LOST LOST"),
+        (replace(OTHER, is_present=False), RUNNING, "UNUSED MISSING MISSING MISSING MISSING"),
+        (Sighting("/d", False), STARTED, "UNUSED MISSING MISSING MISSING MISSING"),
+        (replace(OTHER, is_in_ram=True), IDLE, "UNUSED UNUSED UNUSED LOST LOST"),
+    ],
+)
+def test_each_finding_in_each_state(sighting: Sighting, use: Use, expected: str) -> None:
+    name = sighting.source
+    claims = (observed(in_state(state, name), {name: sighting}, use) for state in State)
+    assert " ".join(storage_of(claim).get(name, Storage()).state.name for claim in claims) == expected
+
+
+@pytest.mark.parametrize("state", State)
+def test_storage_that_hangs_keeps_its_state(state: State) -> None:
+    assert storage_of(observed(in_state(state, "/d"), {}, STARTED)) == storage_of(in_state(state, "/d"))
+
+
+@pytest.mark.parametrize(
+    ("fields", "sighting", "use", "has_data"),
+    [
+        ({}, replace(OTHER, is_present=False), IDLE, False),
+        ({}, replace(OTHER, is_present=False), RUNNING, True),
+        ({"replaces": ("db B 1",)}, replace(OTHER, is_present=False), IDLE, True),
+        ({}, Sighting("/d", False), IDLE, True),
+    ],
+    ids=["never ran", "running", "awaits its backup", "invisible"],
+)
+def test_a_directory_that_never_had_files_is_no_data(
+    fields: dict, sighting: Sighting, use: Use, has_data: bool
+) -> None:
+    assert observed(replace(in_state(State.UNUSED, "/d"), **fields), {"/d": sighting}, use).has_data == has_data
 
 
 def test_a_volume_that_was_created_before_its_claim_returned_is_lost() -> None:

@@ -39,6 +39,7 @@ from core.facts.keys import (
     port_key,
     project_key,
     purged_key,
+    refusal_key,
     released_key,
     separation_key,
     service_key,
@@ -72,6 +73,7 @@ from core.facts.types import (
     PortRecord,
     ProjectRecord,
     PurgedRecord,
+    RefusalRecord,
     ReleasedRecord,
     SeparationRecord,
     ServiceRecord,
@@ -187,6 +189,9 @@ def main() -> None:
     for change in (
         put(port_key(PORT.container, PORT.name, PORT.service, PORT.port), PORT),
         put(released_key(address_of("10.32.0.1")), ReleasedRecord(address_of("10.32.0.1"), 5)),
+        put(
+            refusal_key("c0ffee"), RefusalRecord("shop-db-1", "shop", "db", "no-storage", ("/srv",), True, 1, ("2-5",))
+        ),
         put(turn_key(address_of("10.32.0.1")), TurnRecord(-1, "att/web/ethwe")),
         put(forgotten_key(PeerName("a")), ForgottenRecord("host1:6783", separates=True, stores_sides=True)),
         put(separation_key(), SeparationRecord(3, ("a b", "c"))),

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import stat
 import threading
 from pathlib import Path
 
 import pytest
 
-from adapters.agent.runtimes.docker import storage_watch
+from adapters.agent.runtimes.docker import declaration_files, disk_reads, storage_watch
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.agent.runtimes.docker.storage_watch import REMEMBERED_MAX, StorageWatch
 from core.containers.description import ClaimedService, Sighting
@@ -27,7 +25,7 @@ def test_each_event_is_reported_before_the_next_one_undoes_it() -> None:
     for exists in (True, False, True):
         watch.volume_changed("v", exists=exists)
     watch.listed(None)
-    assert reports == [(Sighting("v", True),), (Sighting("v", False, True),), (Sighting("v", True, True),), None]
+    assert reports == [(Sighting("v", True),), (Sighting("v", False, True),), (Sighting("v", True, True),), ()]
 
 
 def test_only_the_newest_events_are_remembered() -> None:
@@ -47,24 +45,66 @@ def test_an_anonymous_volume_is_known_by_its_container() -> None:
     assert watch.sightings([source]) == (Sighting(source, False, True),)
 
 
-def test_a_path_that_blocks_keeps_its_state_and_one_thread(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def test() -> None:
-        watch, calls, release = StorageWatch(), [], threading.Event()
-        watch.listed([])
-        watch.paths = (str(tmp_path), str(tmp_path / "absent"))
-        (tmp_path / "rows").touch()
-        await watch.read_paths()
-        monkeypatch.setattr(storage_watch, "INSPECTION_S", 0)
-        monkeypatch.setattr(storage_watch, "_inspect", lambda paths: [] if release.wait() else paths)
-        for _ in range(2):
-            await watch.read_paths()
-            calls.append(watch._inspection)
-        states = [it.is_present for it in watch.sightings(watch.paths)]
-        release.set()
-        assert (states, calls[0]) == ([True, False], calls[1])
+def test_a_path_that_hangs_is_unknown_and_delays_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    paths, release, readers = (str(tmp_path), "/hung"), threading.Event(), list[threading.Thread]()
 
-    monkeypatch.setattr(storage_watch, "INSPECTION_S", 60)
+    def sighting_of(path: str) -> Sighting:
+        if path == "/hung":
+            readers.append(threading.current_thread())
+            release.wait()
+        return Sighting(path, True)
+
+    async def test() -> None:
+        watch = StorageWatch()
+        watch.path_seen(Sighting("/hung", False))
+        monkeypatch.setattr(disk_reads, "WAIT_S", 0)
+        await watch.read_paths(["/hung"])
+        monkeypatch.setattr(disk_reads, "WAIT_S", 600)
+        await watch.read_paths(paths)
+        assert watch.sightings(paths) == (Sighting(paths[0], True),)
+        monkeypatch.setattr(disk_reads, "BLOCKED_MAX", 1)
+        assert await watch.disks.read("/other", lambda: True) is None
+        release.set()
+        while not watch.has_files("/hung"):
+            await watch.read_paths(["/hung"])
+
+    monkeypatch.setattr(storage_watch, "sighting_of", sighting_of)
     run(test)
+    assert [thread.daemon for thread in readers] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("empty", "is_connected", "is_new"),
+    [("bare", False, True), ("", False, True), ("x", False, False), ("bare", True, False)],
+)
+def test_files_that_appear_while_docker_is_not_watched_may_be_a_containers(
+    empty: str, is_connected: bool, is_new: bool
+) -> None:
+    watch = StorageWatch()
+    watch.listed([] if is_connected else None)
+    watch.path_seen(Sighting("/d", False, directory=empty))
+    watch.listed([])
+    watch.path_seen(Sighting("/d", True, directory="bare"))
+    assert watch.sightings(["/d"])[0].is_new == is_new
+    watch.path_seen(Sighting("/d", True, directory="disk"))
+    assert (watch.sightings(["/d"])[0].is_new, watch.former_directory("/d")) == (False, empty or "bare")
+
+
+def test_a_pruned_volume_was_removed_on_purpose() -> None:
+    watch = StorageWatch()
+    watch.listed(["kept", "pruned"])
+    watch.pruned(["kept"])
+    assert watch.sightings(["kept", "pruned"]) == (Sighting("kept", True), Sighting("pruned", False, True))
+
+
+def test_projects_beyond_the_limit_do_not_count_as_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(declaration_files, "PROJECTS_MAX", 1)
+    files, complete = DeclarationFiles(tmp_path), []
+    for name in "ab":
+        (tmp_path / f"{name}.yaml").touch()
+        files.read()
+        complete.append(files.has_read_all)
+    assert complete == [True, False]
 
 
 def test_the_storage_of_an_older_file_is_read_from_its_yaml(tmp_path: Path) -> None:
@@ -74,24 +114,6 @@ def test_the_storage_of_an_older_file_is_read_from_its_yaml(tmp_path: Path) -> N
     shop, torn = DeclarationFiles(tmp_path).read()
     assert shop.claims == (ClaimedService("db", PEERS["a"], storage=("/var/lib/shop/files", "shop_data")),)
     assert (torn.claims, torn.with_data) == ((), ("db",))
-
-
-def test_a_directory_with_only_placeholders_and_runtime_files_has_no_data(tmp_path: Path) -> None:
-    async def test() -> None:
-        watch = StorageWatch()
-        watch.listed([])
-        watch.paths = (str(tmp_path),)
-        await watch.read_paths()
-        assert [it.is_present for it in watch.sightings(watch.paths)] == [False]
-        (tmp_path / "base").mkdir()
-        await watch.read_paths()
-        assert [it.is_present for it in watch.sightings(watch.paths)] == [True]
-
-    for name in (".gitkeep", "mysqld.pid", ".s.PGSQL.5432.lock"):
-        (tmp_path / name).touch()
-    os.mknod(tmp_path / ".s.PGSQL.5432", stat.S_IFSOCK)
-    os.mkfifo(tmp_path / "control")
-    run(test)
 
 
 def test_a_volume_that_is_gone_after_a_restart_of_docker_was_not_seen_to_be_removed() -> None:
