@@ -24,6 +24,7 @@ from urllib.parse import urlencode
 
 from adapters.shared.egress_specs import has_egress, may_allow_outside
 from adapters.shared.link_addresses import public_peers
+from adapters.shared.misplaced_data import MAY_HAVE_DATA, endangered
 from core.wording.password_steps import ENCRYPT_NETWORK
 
 OLDEST, OLDEST_COMMIT = "0.17.0", "f90b59e2"
@@ -36,8 +37,8 @@ VERSION_IN_REPORT = "/report?format=%7B%7B.Version%7D%7D"
 """Every release knows this query, but it takes seconds in a large network."""
 TIMEOUT_S = 10.0
 HOSTS_SHOWN_MAX = 10
-CONNECTED, NOT_CONNECTED = "connected", "not connected"
-"""The states of the other members in `weave ls --json`."""
+THIS_HOST, CONNECTED, NOT_CONNECTED = "this host", "connected", "not connected"
+"""The states of the members in `weave ls --json`."""
 NODE_OPTION = "--node"
 """A Kubernetes node accepts the other nodes at any address."""
 KUBERNETES = "kubernetes"
@@ -56,6 +57,7 @@ WIDEN_POLICIES = (
     "policy apply --dry-run FILE', add rules for what must stay open, and apply the file. 'weave policy ls --json' "
     "prints the stored documents."
 )
+APPLY_PLACEMENT = "Run 'weave compose-up' in the directory of each project. If it refuses, it says what to do."
 WIDEN_IN_KUBERNETES = "Add rules for what must stay open with kubectl, and then go ahead."
 
 
@@ -200,7 +202,24 @@ def _narrow_policies(get: Get, _successor: Successor) -> Iterator[Cut]:
         )
 
 
-ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (_old_members, _public_links, _narrow_policies)
+def _wrong_data(get: Get, _successor: Successor) -> Iterator[Cut]:
+    """Yield the running containers that the new agent would stop, or would not let start again."""
+    if not (services := json.loads(get("/projects"))):
+        return
+    me = next(host for host in json.loads(get("/hosts?containers=false")) if host["State"] == THIS_HOST)
+    reasons = dict(endangered(me, services, json.loads(get("/projects/data"))["Claims"]))
+    if names := _abridged([f"{name} ({why})" for name, why in reasons.items() if why != MAY_HAVE_DATA]):
+        yield Cut(f"These containers would be stopped, or could not start again: {names}.", APPLY_PLACEMENT)
+    if names := _abridged([name for name, why in reasons.items() if why == MAY_HAVE_DATA]):
+        yield Cut(f"these containers are not placed on this host, and will be stopped if they have data: {names}", "")
+
+
+ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (
+    _old_members,
+    _public_links,
+    _narrow_policies,
+    _wrong_data,
+)
 
 
 def _is_node(report: dict[str, Any]) -> bool:  # JSON of `/report`

@@ -51,7 +51,7 @@ def test_a_database_starts_empty_only_after_its_volume_was_deleted_on_purpose(pa
     a("weave stop; docker volume rm kept_data")
     relaunch(a, "weave")
     assert "has vanished from this host: kept_data" in a.refusal("weave compose-up")
-    a("docker compose up -d")
+    assert "would run without its data, which was in kept_data" in a.refusal("docker compose up -d")
     eventually_contains(lambda: b("weave why kept"), "without its data")
     assert not b.try_run(f"{API}/healthz?project=kept").stdout
     assert "without its data" in a.try_run("weave doctor").stdout

@@ -39,7 +39,7 @@ def agent(control: Path) -> Iterator[FakeServer]:
     with listening(control) as server:
         server.responses["GET /version"] = "0.17.0"
         server.responses["GET /peers"] = {"Router": {"Encryption": True}}
-        server.responses["GET /policies"] = []
+        server.responses["GET /policies"] = server.responses["GET /projects"] = []
         yield server
 
 
@@ -267,3 +267,35 @@ def test_preinst_carries_all_that_the_check_needs(agent: FakeServer, control: Pa
 
 def test_check_agrees_with_the_agent_on_the_oldest_release() -> None:
     assert (upgrade_check.OLDEST, upgrade_check.OLDEST_COMMIT) == (oldest_peer.OLDEST, PREVIOUS)
+
+
+def data_claim(host: str, **fields: object) -> dict:
+    usual = {"Project": "shop", "Service": "db", "Ended": False, "HasData": True, "InForce": True, "Missing": []}
+    return usual | {"Peer": host, "Host": host, "Named": ["me", "other"]} | fields
+
+
+@pytest.mark.parametrize(
+    ("claims", "misplaced", "container", "expected"),
+    [
+        ([data_claim("me")], [], {}, ""),
+        ([data_claim("me"), data_claim("other")], ["me"], {}, ""),
+        ([data_claim("me", Missing=["/srv"])], [], {}, "shop-db-1 (lacks the data that was in /srv)"),
+        ([data_claim("me", Missing=["/srv"])], [], {"State": "stopped"}, ""),
+        ([data_claim("me", InForce=False), data_claim("other")], [], {}, "shop-db-1 (has moved to other)"),
+        ([data_claim("me", InForce=False), data_claim("far", Named=["far"])], [], {}, ""),
+        ([], ["me"], {}, "shop-db-1 (is not placed on this host)"),
+        ([], ["me"], {"Peer": "other"}, ""),
+        ([], ["me"], {"HasData": False}, "will be stopped if they have data: shop-db-1"),
+    ],
+)
+def test_containers_that_would_be_stopped_are_named(
+    agent: FakeServer, control: Path, claims: list, misplaced: list, container: dict, expected: str
+) -> None:
+    agent.responses["GET /hosts"] = [{"Name": "me", "NickName": "me", "Version": "0.17.0", "State": "this host"}]
+    containers = [{"Name": "shop-db-1", "Peer": "me", "State": "ready", "HasData": True} | container]
+    agent.responses["GET /projects"] = [
+        {"Project": "shop", "Service": "db", "MisplacedOn": misplaced, "Containers": containers}
+    ]
+    agent.responses["GET /projects/data"] = {"Claims": claims}
+    text = check(control)
+    assert (expected in text, bool(text), ACCEPT in text) == (True, bool(expected), "(" in expected)

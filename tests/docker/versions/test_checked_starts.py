@@ -1,0 +1,80 @@
+"""Tests that no start gives a service the wrong data, with the oldest and the newest Docker."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.compose_directory import IDLE, Directory, on_both
+from tests.docker.versions.docker_pair import Pair, docker_pair, reboot, remove_containers
+from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.support.waiting import eventually, eventually_contains
+
+SERVER = IDLE | {"restart": "unless-stopped"}
+DB = SERVER | {"volumes": ["data:/data"]}
+HEALTH = "busybox wget -qO- http://127.0.0.1:6784/healthz?project="
+
+
+@pytest.fixture(scope="module", params=DOCKERS)
+def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
+    with docker_pair(request.param, tmp_path_factory.mktemp("starts")) as pair:
+        yield pair
+
+
+@pytest.fixture
+def pair(launched: Pair) -> Iterator[Pair]:
+    yield launched
+    remove_containers(launched)
+
+
+def await_refusal(directory: Directory, project: str, reason: str) -> None:
+    eventually_contains(lambda: directory.try_run("weave doctor").stdout, reason)
+    assert f"{project}-db-1" not in directory.host.running()
+
+
+def test_plain_compose_starts_no_second_database(pair: Pair) -> None:
+    a, b = on_both(pair, "habit", {"app": SERVER, "db": DB}, volumes={"data": {}})
+    for directory in (b, a):
+        directory("weave compose-up $A=app $B=db")
+    for _ in range(2):
+        a("docker compose -f compose.yaml down; docker compose -f compose.yaml up -d")
+        await_refusal(a, "habit", f"db has its data on {b.host.name}")
+    a("weave compose-up")
+
+    a, b = on_both(pair, "habit", {"app": SERVER, "db": DB, "queue": DB, "cache": SERVER}, volumes={"data": {}})
+    assert "queue has data and is not placed yet" in a.refusal("docker compose up -d queue")
+    a("docker compose up -d cache")
+
+
+def test_a_boot_starts_a_database_only_on_its_disk_and_never_where_it_was_abandoned(pair: Pair) -> None:
+    fills = SERVER | {"volumes": ["/var/lib/mount:/data"], "command": ["sh", "-c", "touch /data/init; exec sleep 9999"]}
+    mount = "mount --bind /var/lib/disk /var/lib/mount"
+    late = Directory(pair, 1, "late", {"db": fills})
+    late(f"mkdir /var/lib/disk /var/lib/mount; echo orders >/var/lib/disk/rows; {mount}; weave compose-up $B")
+    a, b = on_both(pair, "moved", {"app": SERVER, "db": DB}, volumes={"data": {}})
+    for directory in (b, a):
+        directory("weave compose-up $A=app $B=db")
+    eventually_contains(
+        lambda: a("busybox wget -qO- http://127.0.0.1:6784/projects/data"), '"Used": ["/var/lib/mount"]'
+    )
+
+    reboot(pair, 1)
+    await_refusal(late, "late", "db would run without its data, which was in /var/lib/mount")
+    assert not late.try_run(f"{HEALTH}late").stdout
+    late(mount)
+    eventually(lambda: late.try_run("docker exec late-db-1 cat /data/rows").stdout.strip() == "orders")
+
+    assert "moved-db-1" in b.host.running()
+    a("weave compose-up --force $A=app,db $B=")
+    await_refusal(b, "moved", f"db has moved to {a.host.name}")
+    assert "weavenet refuses to start" in b.refusal("docker start moved-db-1")
+    assert "moved_data" in b("docker volume ls")
+
+
+def test_a_pruned_volume_is_no_loss(pair: Pair) -> None:
+    a = Directory(pair, 0, "pruned", {"db": DB}, volumes={"data": {}})
+    a("weave compose-up $A; docker compose down; docker volume prune -f --all 2>/dev/null || docker volume prune -f")
+    assert "pruned_data" not in a("docker volume ls")
+    a("weave compose-up")
