@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable
 
 from adapters.docker_plugin.gateway import Gateway
+from adapters.docker_plugin.hosts_files import HostsFiles
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.dns.relay import IDENTIFY_S
@@ -51,6 +52,12 @@ class Joins:
         self._is_api_up = is_api_up
         self._searches: dict[str, asyncio.Task[None]] = {}
         self._daemon_pid = 0
+        self.hosts_files = HostsFiles(log)
+
+    @property
+    def docker_directory(self) -> str:
+        """The path by which this process reaches the daemon's directory."""
+        return path_through(self._daemon_pid, self._networks.docker_directory)
 
     def set_daemon_pid(self, pid: int) -> None:
         """Record the PID of the Docker daemon; 0 if it is unknown."""
@@ -68,7 +75,7 @@ class Joins:
             networks.name_of(network),
             networks.wants_relay(network),
             sandbox=sandbox and path_through(pid, sandbox),
-            directory=path_through(pid, networks.docker_directory),
+            directory=self.docker_directory,
             is_named=is_named,
             is_internal=not networks.has_way_out(network),
         )
@@ -82,6 +89,8 @@ class Joins:
         if not join.container and (container := await _container_of(join)):
             join = join._replace(container=container)
         await self._agent.join(join)
+        if join.container:
+            self.hosts_files.joined(endpoint, join.directory, join.container)
         if sandbox and not join.container:
             self.leave(endpoint)
             task = self._searches[endpoint] = asyncio.create_task(self._identify_by_process(join))

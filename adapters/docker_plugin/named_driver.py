@@ -66,7 +66,21 @@ class NamedNetworkDriver(NetworkDriver):
                 f"the subnet {cidr_of(cidr).subnet} of the network {name} overlaps this host's route to {route}: "
                 f"{RANGE_ADVICE}"
             )
+        if self._joins is not None:
+            self._joins.hosts_files.created(endpoint, cidr.partition("/")[0])
         return {"Interface": {"Address": cidr, **response}}
+
+    async def endpoint_info(self, body: Body) -> Body:
+        """Return no further details of an endpoint, whose line Docker has just written to /etc/hosts."""
+        if self._joins is not None:
+            await self._joins.hosts_files.repair(identity(body, "EndpointID"))
+        return await super().endpoint_info(body)
+
+    async def delete_endpoint(self, body: Body) -> Body:
+        """Remove the interface of an endpoint, and its line in /etc/hosts. Raises: PluginError."""
+        if self._joins is not None:
+            await self._joins.hosts_files.remove(identity(body, "EndpointID"), self._joins.docker_directory)
+        return await super().delete_endpoint(body)
 
     async def _name_of(self, network: str) -> str:
         """Return the name of a network. It is saved, because the API is down while the daemon starts."""

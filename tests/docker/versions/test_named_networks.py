@@ -56,6 +56,24 @@ def refusal(host: DockerHost, *command: str) -> str:
     return result.stderr
 
 
+def test_a_container_has_its_plain_address_in_its_hosts_file_until_it_leaves_the_network(pair: Pair) -> None:
+    host = pair[0]
+    host(*CREATE, "first")
+    host(*CREATE, "second")
+    script = "cat /etc/hosts >/at-start; exec sleep 1000"
+    host("docker", "run", "-d", "--name=member", "--hostname=member", "--net=first", IMAGE, "sh", "-c", script)
+
+    def own_addresses(file: str) -> list[str]:
+        lines = host.try_run("docker", "exec", "member", "cat", file).stdout.splitlines()
+        return [line.split()[0] for line in lines if line.endswith("\tmember")]
+
+    first = address_of(host, "member", "first")
+    eventually_equal(lambda: own_addresses("/at-start"), [first])
+    host("docker", "network", "connect", "second", "member")
+    host("docker", "network", "disconnect", "first", "member")
+    assert own_addresses("/etc/hosts") == [address_of(host, "member", "second")]
+
+
 def test_what_the_driver_cannot_do_is_refused_with_the_remedy(pair: Pair) -> None:
     host = pair[0]
     assert "--ipam-driver null" in refusal(host, *CREATE[:-1], "forgotten")
