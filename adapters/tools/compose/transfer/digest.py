@@ -16,6 +16,13 @@ from adapters.shared.docker.storage import PLACEHOLDERS
 READ_SIZE = 1 << 16
 """`tarfile` copies its buffer for each header, so a larger one slows small files down."""
 ATTRIBUTE = "SCHILY.xattr."
+PORTABLE = ("user.", "trusted.", "security.", "system.posix_acl_")
+"""The prefixes of attributes that belong to a file, unlike `btrfs.compression`."""
+HOST_SPECIFIC = (
+    *("security.selinux", "security.SMACK64", "security.apparmor", "security.ima", "security.evm"),
+    "trusted.SGI_ACL_",
+)
+"""Those among them that each host's kernel sets by its own policy, and the copy that XFS keeps of an ACL."""
 
 
 def archive_digest(stream: IO[bytes]) -> str:
@@ -51,4 +58,5 @@ def _metadata(entry: tarfile.TarInfo) -> bytes:
 
 
 def _is_portable_attribute(key: str) -> bool:
-    return key.startswith((f"{ATTRIBUTE}user.", f"{ATTRIBUTE}system.posix_acl_", f"{ATTRIBUTE}security.capability"))
+    name = key.partition(ATTRIBUTE)[2]
+    return name.startswith(PORTABLE) and not name.startswith(HOST_SPECIFIC)

@@ -25,6 +25,8 @@ IMAGE, LABEL = "weave.invalid/empty", "weave.transfer"
 EMPTY_ARCHIVE = "\0" * 1024
 PROGRAM_DIRECTORIES = ("/usr", "/bin", "/lib", "/lib64")
 OPTIONS = ("--rm", "--read-only", "--network=none", "--log-driver=none", "--security-opt=label=disable")
+ALL_ATTRIBUTES = "--cap-add=SYS_ADMIN"
+"""Without it, the extended attributes `trusted.*` are invisible, and `security.*` cannot be written."""
 PIPE_PREFIX = ".pipe-"
 """Archives pass through named pipes. Docker's standard streams would copy them through three more processes."""
 PIPE_SIZE = 1 << 20
@@ -106,7 +108,9 @@ class _Container:
         mounts = [mount_option("bind", path, path) for path in PROGRAM_DIRECTORIES if os.path.exists(path)]
         mounts += filter(None, (*job.mounts, pipe_mount))
         script = REDIRECTIONS[pipe_mode] + job.script
-        command = ("docker", "run", *OPTIONS, f"--name={self._name}", f"--label={LABEL}", *mounts, IMAGE)
+        # Only archives pass through a pipe.
+        options = (*OPTIONS, ALL_ATTRIBUTES) if pipe_mode else OPTIONS
+        command = ("docker", "run", *options, f"--name={self._name}", f"--label={LABEL}", *mounts, IMAGE)
         # In a session of its own, Ctrl-C cannot end the client while the container keeps writing.
         self._client = subprocess.Popen(
             (*command, "sh", "-ec", script, "sh", *job.args),

@@ -22,14 +22,16 @@ def digest(*entries: bytes) -> str:
 
 
 def test_contents_names_owners_modes_and_attributes_count() -> None:
-    attribute = {"SCHILY.xattr.user.a": "1"}
+    attributes = ("user.a", "trusted.a", "security.NTACL", "security.capability", "system.posix_acl_access")
     variants = [entry(), entry(b"rowz"), entry(name="data/other"), entry(uid=1), entry(gid=1), entry(mode=0o600)]
-    variants += [entry(pax_headers=attribute), entry() + entry(name="data/lost+found/12")]
+    variants += [entry(pax_headers={f"SCHILY.xattr.{name}": "1"}) for name in attributes]
+    variants += [entry() + entry(name="data/lost+found/12")]
     assert len(set(map(digest, variants))) == len(variants)
 
 
 def test_times_security_labels_and_placeholders_do_not() -> None:
-    labelled = entry(mtime=5, pax_headers={"atime": "1", "SCHILY.xattr.security.selinux": "label"})
+    labels = {f"SCHILY.xattr.{name}": "1" for name in ("security.selinux", "security.ima", "btrfs.compression")}
+    labelled = entry(mtime=5, pax_headers={"atime": "1", **labels})
     assert digest(entry(name="data/.gitkeep"), labelled) == digest(entry())
 
 
