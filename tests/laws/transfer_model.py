@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
-from adapters.tools.compose.data import Kind, Storage
+from adapters.tools.compose.data import Kind, Storage, is_volume
 from adapters.tools.compose.host_directory import SHARED, host_file
 from adapters.tools.compose.runner import Runner
 from adapters.tools.compose.steps import CheckDriver, CheckFiles, PrepareGateway, RecordVersion, Step
 from adapters.tools.compose.transfer.messages import Abort, Aborted, Disconnected, EndOfArchive
 from adapters.tools.compose.transfer.record import Record
-from adapters.tools.compose.transfer.storage import Content, Inspection, is_volume
+from adapters.tools.compose.transfer.storage import Content, Inspection
 from adapters.tools.compose.transfer.toolbox import IMAGE
 from tests.laws.compose_model import Container, ModelHost
 

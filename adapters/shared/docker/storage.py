@@ -7,11 +7,12 @@ imports it.
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import stat
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from enum import Enum
 from pathlib import Path, PurePath
 from typing import NamedTuple
@@ -46,6 +47,8 @@ GENERATED_NAME = re.compile("[0-9a-f]{64}")
 """The name that Docker gives an anonymous volume."""
 CREATION_S = 0.25
 """How long it may take to check out or copy a configuration file."""
+CHECKOUT_FILES_MAX = 1000
+"""A directory with more entries is not taken for configuration."""
 
 
 class PathKind(Enum):
@@ -65,6 +68,12 @@ class HostPath(NamedTuple):
     has_files: bool = False
     """The directory is not empty, the file has been written to since it was created, or this user cannot tell."""
     file_system: str = ""
+    exists: bool = True
+
+    @property
+    def is_share(self) -> bool:
+        """Whether it is on a network file system that the host has mounted."""
+        return self.file_system in NETWORK_FILE_SYSTEMS
 
 
 class Volume(NamedTuple):
@@ -97,7 +106,9 @@ def is_data(source: Volume | HostPath, directories: Directories, *, is_writable:
         return False
     if isinstance(source, Volume):
         return source.driver == "local" and source.options.get("type") not in ("tmpfs", *NETWORK_FILE_SYSTEMS)
-    if source.kind is PathKind.OTHER or source.file_system in NETWORK_FILE_SYSTEMS or source.path in SYSTEM_PATHS:
+    if source.kind is PathKind.OTHER or source.path in SYSTEM_PATHS:
+        return False
+    if source.is_share:
         return False
     path = PurePath(source.path)
     # The project itself may be in /tmp, or in a volume of a stack manager.
@@ -109,19 +120,67 @@ def is_data(source: Volume | HostPath, directories: Directories, *, is_writable:
     return not any(path.is_relative_to(tree) for tree in (*SYSTEM_TREES, directories.docker))
 
 
+def is_monitored(path: PurePath, directories: Directories) -> bool:
+    """Return whether only monitoring tools mount a path, which then shares nothing with the data inside it."""
+    contains_docker = PurePath(directories.docker).is_relative_to(path)
+    return contains_docker or str(path) in (DOCKER_DIRECTORY, "/tmp", "/var/log", *SYSTEM_PATHS)
+
+
+def is_as_checked_out(directory: str, checkout_s: float) -> bool:
+    """Return whether a directory and all that is in it were last modified together with the project's Compose file.
+
+    A service that writes to the directory runs later, and a copy of real data keeps its various times.
+    """
+    pending, count = [directory], 0
+    try:
+        while pending:
+            path, count = pending.pop(), count + 1
+            status = os.lstat(path)
+            if abs(status.st_mtime - checkout_s) > CREATION_S:
+                return False
+            if stat.S_ISDIR(status.st_mode):
+                with os.scandir(path) as entries:
+                    pending += (entry.path for entry in itertools.islice(entries, CHECKOUT_FILES_MAX))
+            if count + len(pending) > CHECKOUT_FILES_MAX:
+                return False
+    except OSError:
+        return False
+    return True
+
+
+def is_mere_parent(directory: str, inner: Collection[str]) -> bool:
+    """Return whether a directory has nothing but some paths inside it, and the directories that contain those."""
+    try:
+        with os.scandir(directory) as entries:
+            for path in (entry.path for entry in entries if entry.name not in PLACEHOLDERS and entry.path not in inner):
+                is_parent = any(other.startswith(f"{path}/") for other in inner)
+                if not is_parent or not is_mere_parent(path, inner):
+                    return False
+    except OSError:
+        return False
+    return True
+
+
 class PathInspector:
     """Describes paths of this host. That can block on a network file system."""
 
     def __init__(self) -> None:
-        self._file_systems = file_systems(Path("/proc/self/mounts").read_text(errors="surrogateescape"))
+        self._file_systems = mounted_file_systems()
 
     def __call__(self, source: str) -> HostPath:
         """Describe a path, which need not exist."""
         path = PurePath(os.path.realpath(source))
-        mount_points = (str(parent) for parent in (path, *path.parents) if str(parent) in self._file_systems)
-        file_system = self._file_systems.get(next(mount_points, ""), "")
         kind, has_files = _contents(str(path))
-        return HostPath(str(path), kind, has_files, file_system)
+        file_system = _file_system_of(path, self._file_systems)
+        if file_system == "autofs":
+            # Reading the path has mounted it.
+            file_system = _file_system_of(path, mounted_file_systems())
+        return HostPath(str(path), kind, has_files, file_system, exists=has_files or os.path.exists(path))
+
+
+def mounted_file_systems() -> dict[str, str]:
+    """Return the result of `file_systems` for this process."""
+    return file_systems(Path("/proc/self/mounts").read_text(errors="surrogateescape"))
 
 
 def file_systems(mounts: str) -> dict[str, str]:
@@ -131,6 +190,10 @@ def file_systems(mounts: str) -> dict[str, str]:
         _, mount_point, file_system, *_ = line.split(" ")
         types[re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), mount_point)] = file_system
     return types
+
+
+def _file_system_of(path: PurePath, types: Mapping[str, str]) -> str:
+    return next((types[str(parent)] for parent in (path, *path.parents) if str(parent) in types), "")
 
 
 def _contents(path: str) -> tuple[PathKind, bool]:

@@ -35,12 +35,16 @@ def _earlier_uses(project: Project, service: str, situation: Situation) -> Itera
     """Yield each directory from which a service was started, with the volumes and paths of its data."""
     applied = situation.applied
     # Only this record outlasts `docker compose down`.
-    if applied and applied.directory and service in applied.here and (record := applied.data.get(service)):
-        yield applied.directory, record.storage
+    if applied and applied.directory:
+        record = applied.data.get(service)
+        if record and service in applied.here:
+            yield applied.directory, record.storage
     for container in project.containers_of(service, situation.containers):
         invocation = invocation_of(container)
         directory = situation.paths.get(invocation.directory)
-        if is_placed(invocation) and directory and directory.has_files:
+        if directory is None or not directory.has_files:
+            continue
+        if is_placed(invocation):
             # What counts as data depends on the project's directory.
             there = replace(situation, directories=situation.directories._replace(project=directory.path))
             yield directory.path, [storage.identity for storage in data.mounted(project, container, there)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from adapters.tools.compose.claims import Taking
 from adapters.tools.compose.data import Kind
@@ -20,6 +20,9 @@ def advice_for(move: Move, project: str) -> Iterator[str]:
     service = evidence.service
     if paths := listed(storage.source for storage in evidence.storage if storage.kind in (Kind.DIRECTORY, Kind.FILE)):
         yield f"If {service} only reads {paths}, add :ro to the mount in the Compose file; it is then no longer data."
+        # A host claims its directories, but not its shares.
+        if move.change.hosts == {move.change.me} and not evidence.claims:
+            yield f"If {paths} is a network share on {listed(move.sources)}, mount it here too."
     # A stopped container, or an old placement, says less than a container that runs.
     sources = (move.sources & evidence.running) or (move.sources & evidence.with_container) or move.sources
     sources = move.change.claimants or sources
@@ -41,12 +44,26 @@ def advice_for(move: Move, project: str) -> Iterator[str]:
         yield from _how_to_send(move, project, listed(sources), targets)
 
 
-def advice_for_claims(evidence: Whereabouts, taking: Taking, project: str) -> Iterator[str]:
+def is_other_project(taking: Taking, connected: Collection[str]) -> bool:
+    """Return whether the data is on working hosts whose placements share no host with this one."""
+    return taking.may_be_unrelated() and all(claim.host in connected for claim in taking.rivals())
+
+
+def advice_for_claims(evidence: Whereabouts, taking: Taking, project: str, connected: Collection[str]) -> Iterator[str]:
     """Yield where the data was last used, and in which cases the refusal is to be overridden."""
     service, rivals = evidence.service, taking.rivals()
     for claim in rivals:
         where = f", in {listed(claim.used)}" if claim.used else ""
         yield f"The data of {claim.service} was last used on {claim.host}{where}."
+    hosts = listed(claim.host for claim in rivals)
+    if taking.may_be_unrelated():
+        yield (
+            f"If {project} on {hosts} is an unrelated project, give this one another 'name:' in its Compose file, or "
+            "another COMPOSE_PROJECT_NAME in .env."
+        )
+    if is_other_project(taking, connected):
+        yield f"If it is the same project, add '{rivals[0].host}=' to the placement."
+        return
     if not rivals:
         yield f"If a disk is not mounted, mount it. If the data is lost, restore a backup: {RECOVERY}."
     if present := listed(str(storage) for storage in evidence.storage if storage.is_here):
@@ -54,9 +71,6 @@ def advice_for_claims(evidence: Whereabouts, taking: Taking, project: str) -> It
     else:
         yield "After you have restored a backup here, use --force once."
     yield f"For a deliberate fresh start, --force gives up the former data of {service}, and deletes nothing."
-    if taking.may_be_unrelated():
-        hosts = listed(claim.host for claim in rivals)
-        yield f"If {project} on {hosts} is an unrelated project, use --force once; each host then keeps its own data."
 
 
 def _how_to_send(move: Move, project: str, source: str, target: str) -> Iterator[str]:

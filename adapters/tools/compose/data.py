@@ -5,14 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
+from pathlib import PurePath
 
 from adapters.shared.docker.container import DockerContainer, Mount
-from adapters.shared.docker.storage import GENERATED_NAME, HostPath, PathKind, Volume, is_data
+from adapters.shared.docker.storage import GENERATED_NAME, Directories, HostPath, PathKind, Volume, is_data
 from adapters.tools.compose.placement import are_parted
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Placement
 from core.containers.description import ANONYMOUS
+
+NEVER = "0001-"
+"""How Docker begins the start time of a container that has not run."""
 
 
 class Kind(Enum):
@@ -45,6 +49,31 @@ class Storage:
         return f"{self.kind.value} {self.source}" if self.source else f"the anonymous volume at {self.target}"
 
 
+def is_volume(storage: Storage) -> bool:
+    """Return whether Docker manages the storage."""
+    return storage.kind in (Kind.VOLUME, Kind.ANONYMOUS)
+
+
+def host_path(storage: Storage, directories: Directories) -> PurePath:
+    """Return where the files are on the host."""
+    return volume_path(storage.source, directories) if is_volume(storage) else PurePath(storage.source)
+
+
+def volume_path(name: str, directories: Directories) -> PurePath:
+    """Return where the files of a local volume are on the host."""
+    return PurePath(directories.docker, "volumes", name, "_data")
+
+
+def are_nested(one: PurePath, other: PurePath) -> bool:
+    """Return whether two paths are equal, or one contains the other."""
+    return one.is_relative_to(other) or other.is_relative_to(one)
+
+
+def used_containers(project: Project, service: str, situation: Situation) -> list[DockerContainer]:
+    """Return this host's containers of a service, but for those whose only start was refused or has failed."""
+    return [it for it in project.containers_of(service, situation.containers) if not _has_never_run(it)]
+
+
 def declared(project: Project, service: str, situation: Situation) -> list[Storage]:
     """Return the data that a new container of a service would have. Without its image, that may be incomplete."""
     image = situation.images.get(service)
@@ -57,6 +86,21 @@ def read_only(project: Project, service: str, situation: Situation) -> list[Stor
     """Return the read-only mounts of a service that would be data if they were writable."""
     mounts = (mount._replace(is_writable=True) for mount in project.services[service].mounts if not mount.is_writable)
     return _data_among(mounts, project, situation)
+
+
+def shares(project: Project, service: str, situation: Situation) -> dict[str, str]:
+    """Return the paths of a service on shares that this host has mounted, by their path in the container."""
+    sources = {mount.destination: _source(mount, project, situation) for mount in project.services[service].mounts}
+    return {target: it.path for target, it in sources.items() if isinstance(it, HostPath) and it.is_share}
+
+
+def is_remote(project: Project, service: str, target: str, situation: Situation) -> bool:
+    """Return whether a service mounts a network share, or a volume of a storage plugin, at a path."""
+    mounts = (mount for mount in project.services[service].mounts if mount.destination == target)
+    source = next((_source(mount, project, situation) for mount in mounts), None)
+    if isinstance(source, Volume):
+        return not is_data(source, situation.directories, is_writable=True)
+    return source is not None and source.is_share
 
 
 def mounted(project: Project, container: DockerContainer, situation: Situation) -> list[Storage]:
@@ -92,26 +136,17 @@ def is_on_shared_storage(project: Project, service: str, situation: Situation) -
 
 def parted_volumes(project: Project, placement: Placement, situation: Situation) -> dict[str, str]:
     """Return the users of each named volume with data that services on different hosts share."""
-    mounts = ((mount.name, service, mount) for service, mount in project.mounts() if mount.name)
-    return _parted(mounts, project, placement, situation)
-
-
-def parted_paths(project: Project, placement: Placement, situation: Situation) -> dict[str, str]:
-    """Return the same for directories and files."""
-    mounts = ((mount.source, service, mount) for service, mount in project.mounts() if mount.kind == "bind")
-    return _parted(mounts, project, placement, situation)
-
-
-def _parted(
-    mounts: Iterable[tuple[str, str, Mount]], project: Project, placement: Placement, situation: Situation
-) -> dict[str, str]:
     users: dict[str, list[str]] = {}
     written = []
-    for source, service, mount in mounts:
-        users.setdefault(source, []).append(service)
-        if _storage(mount, project, situation):
-            written.append(source)
-    return {source: listed(users[source]) for source in written if are_parted(placement, users[source])}
+    for service, mount in project.mounts():
+        users.setdefault(mount.name, []).append(service)
+        if mount.name and _storage(mount, project, situation):
+            written.append(mount.name)
+    return {name: listed(users[name]) for name in written if are_parted(placement, users[name])}
+
+
+def _has_never_run(container: DockerContainer) -> bool:
+    return bool(container.state.error) and container.started_at.startswith(NEVER)
 
 
 def _data_among(mounts: Iterable[Mount], project: Project, situation: Situation) -> list[Storage]:

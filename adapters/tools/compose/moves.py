@@ -45,7 +45,7 @@ class Move:
     @property
     def is_duplicate(self) -> bool:
         """Whether several hosts would each have their own data."""
-        return len(self.change.hosts) > 1 and not self.change.hosts <= self.change.evidence.placed
+        return bool(_gains_a_replica(self.change))
 
     @property
     def targets_have_it(self) -> bool:
@@ -78,9 +78,11 @@ def move_of(change: Change) -> Move | None:
 def _leaves_this_host(change: Change) -> frozenset[str]:
     """This host has the data, and would give the service away."""
     evidence, me = change.evidence, change.me
-    has_data = me in evidence.with_container or me in evidence.placed or evidence.has_files_here
     # Under an accepted placement, a container here is left over from an interrupted run, or has bypassed it.
-    return frozenset([me] if has_data and me not in change.hosts and not change.is_accepted else [])
+    if me in change.hosts or change.is_accepted:
+        return frozenset()
+    has_run_here = me in evidence.with_container | evidence.placed_with_data
+    return frozenset([me] if has_run_here or evidence.has_files_here else [])
 
 
 def _arrives_on_this_host(change: Change) -> frozenset[str]:
@@ -89,7 +91,7 @@ def _arrives_on_this_host(change: Change) -> frozenset[str]:
     if me not in change.hosts or me in evidence.placed:
         return frozenset()
     # A copied `weave.yaml` says less about a service than its running container does.
-    return evidence.applied if me in evidence.running else evidence.placed
+    return (evidence.applied if me in evidence.running else evidence.placed) - evidence.unused
 
 
 def _is_taken_from_another_host(change: Change) -> frozenset[str]:
@@ -114,15 +116,16 @@ def _moves_between_other_hosts(change: Change) -> frozenset[str]:
     """This host is not involved, but would store a placement that the others refuse."""
     evidence = change.evidence
     known = evidence.with_container | evidence.placed
-    if change.me in change.hosts or change.is_accepted or change.hosts <= known:
+    if change.me in change.hosts or change.is_accepted:
         return frozenset()
-    return known
+    return frozenset() if change.hosts <= known else evidence.with_container | evidence.placed_with_data
 
 
 def _gains_a_replica(change: Change) -> frozenset[str]:
     """Several hosts would each have their own data under one name, also in a new installation."""
-    is_new = len(change.hosts) > 1 and not change.hosts <= change.evidence.placed
-    return change.hosts if is_new else frozenset()
+    has_new_host = not change.hosts <= change.evidence.placed
+    is_new = has_new_host or change.evidence.gains_data
+    return change.hosts if len(change.hosts) > 1 and is_new else frozenset()
 
 
 CASES: tuple[Callable[[Change], frozenset[str]], ...] = (

@@ -55,10 +55,6 @@ def data_notes(
     project: Project, applied: Applied, found: Sequence[Whereabouts], removed: Collection[str], situation: Situation
 ) -> Iterator[str]:
     """Yield the notes on data, given the names of the containers that leave this host."""
-    shared = data.parted_paths(project, applied.placement, situation)
-    if shared and not _is_unchanged(applied, situation.applied):
-        paths = "; ".join(f"{source} ({users})" for source, users in shared.items())
-        yield f"each host has its own copy of these paths, although services share them: {paths}"
     if names := listed(it.service for it in found if it.service in applied.here and _starts_empty(it, situation.me)):
         yield f"new on this host, and so with empty volumes and only this host's files: {names}"
     for container in (container for container in situation.containers if container.name in removed):
@@ -85,13 +81,6 @@ def _parted_log_servers(project: Project, placement: Placement) -> Iterator[str]
 def _moved(placement: Placement, situation: Situation) -> list[str]:
     before = situation.applied.placement if situation.applied else {}
     return [name for name, hosts in placement.items() if not set(before.get(name, ())) <= set(hosts)]
-
-
-def _is_unchanged(applied: Applied, before: Applied | None) -> bool:
-    """Return whether an earlier run has applied the same placement, and has known of the same data if of any."""
-    if before is None or before.placement != applied.placement:
-        return False
-    return before.is_data_unknown or before.data == applied.data
 
 
 def _starts_empty(evidence: Whereabouts, me: str) -> bool:

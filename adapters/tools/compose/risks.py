@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from adapters.tools.compose import checkouts, data, identity, networks, origin
+from adapters.tools.compose import checkouts, data, identity, needed_mounts, networks, origin, overlaps
 from adapters.tools.compose.claims import Taking
-from adapters.tools.compose.copy_advice import advice_for, advice_for_claims
+from adapters.tools.compose.copy_advice import advice_for, advice_for_claims, is_other_project
 from adapters.tools.compose.data import Kind
 from adapters.tools.compose.moves import Change, Move, move_of
 from adapters.tools.compose.placement import hosts_in
@@ -53,6 +53,8 @@ def risks_of(
         *_moves(project, contents, found, takings, situation),
         *_losses(project, found, takings),
         *_parted_volumes(project, contents, situation),
+        *_parted_paths(project, contents, situation),
+        *_lacking_mounts(project, contents, situation),
     ]
 
 
@@ -113,9 +115,11 @@ def _moves(
         claimants = frozenset(claim.host for claim in taking.rivals()) if taking else frozenset()
         if move := move_of(Change(evidence, hosts, situation.me, named, connected, claimants)):
             advice = [*_replacements(move), *advice_for(move, project.name)]
+            is_namesake = False
             if taking and claimants and not move.is_duplicate:
-                advice += advice_for_claims(evidence, taking, project.name)
-            yield Risk(str(move), advice, is_on_all_hosts=True, service=evidence.service)
+                advice += advice_for_claims(evidence, taking, project.name, connected)
+                is_namesake = is_other_project(taking, connected)
+            yield Risk(str(move), advice, is_on_all_hosts=True, service=evidence.service, has_safe_remedy=is_namesake)
 
 
 def _losses(project: Project, found: Sequence[Whereabouts], takings: Mapping[str, Taking]) -> Iterator[Risk]:
@@ -123,7 +127,7 @@ def _losses(project: Project, found: Sequence[Whereabouts], takings: Mapping[str
         taking = takings.get(evidence.service)
         if taking and (lost := listed(taking.lost_storage())):
             text = f"{evidence.service} would run without its data, which has vanished from this host: {lost}"
-            advice = () if taking.rivals() else list(advice_for_claims(evidence, taking, project.name))
+            advice = () if taking.rivals() else list(advice_for_claims(evidence, taking, project.name, ()))
             yield Risk(text, advice, service=evidence.service)
 
 
@@ -137,3 +141,29 @@ def _parted_volumes(project: Project, contents: Contents, situation: Situation) 
         if volume not in situation.stored.separate_volumes:
             text = f"{users} share the volume {volume}, but each host would have its own: place them together"
             yield Risk(text, is_on_all_hosts=True)
+
+
+def _parted_paths(project: Project, contents: Contents, situation: Situation) -> Iterator[Risk]:
+    placement = contents.applied.placement
+    users: dict[str, list[str]] = {}
+    for overlap in overlaps.parted_overlaps(project, placement, situation):
+        if not overlaps.is_accepted(overlap, placement, situation):
+            users.setdefault(overlap.shared, []).extend((overlap.writer, overlap.other))
+    for path, names in users.items():
+        text = f"{listed(names)} share the files in {path}, but each host would have its own: place them together"
+        advice = "If no service writes there, add :ro to the mounts. If one does not need those files, mount less."
+        yield Risk(text, [advice], is_on_all_hosts=True)
+
+
+def _lacking_mounts(project: Project, contents: Contents, situation: Situation) -> Iterator[Risk]:
+    placement = contents.applied.placement
+    for name, text in needed_mounts.lacking_here(project, contents, situation):
+        advice = f"Copy or mount the files here. If another host still has {name}, --send-to there also copies them."
+        yield Risk(text, [advice], service=name)
+    for name, text in needed_mounts.unchecked_elsewhere(project, placement, situation):
+        advice = (
+            "Repeat this command with --send-to HOST:DIRECTORY, which checks shares and copies read-only files. Or run "
+            f"'docker compose stop {name}' here, and apply this placement there first."
+        )
+        yield Risk(text, [advice], service=name)
+    yield from map(Risk, needed_mounts.shares_of_this_host(project, placement, situation))

@@ -55,6 +55,8 @@ class DataRecord:
     """The other hosts that had a container of the service when this placement was accepted."""
     former_names: Sequence[str] = ()
     """The services whose storage it has taken over, while their containers may still exist here."""
+    separate: Sequence[str] | None = None
+    """What it shares with services of other hosts, as `Overlap.entry` gives it; None if the file does not say."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +153,9 @@ def applied_fields(applied: Applied) -> Fields:
 
 def _parse_record(fields: Fields) -> DataRecord:
     lists = (_strings(fields.get(key, [])) for key in ("hosts", "storage", "overruled", "former_names"))
-    return DataRecord(*([unescaped(text) for text in texts] for texts in lists))
+    hosts, storage, overruled, former_names = ([unescaped(text) for text in texts] for texts in lists)
+    separate = [unescaped(text) for text in _strings(fields["separate"])] if "separate" in fields else None
+    return DataRecord(hosts, storage, overruled, former_names, separate)
 
 
 def _record_fields(record: DataRecord) -> Fields:
@@ -161,7 +165,10 @@ def _record_fields(record: DataRecord) -> Fields:
         "overruled": record.overruled,
         "former_names": record.former_names,
     }
-    return {key: [_escaped(text) for text in texts] for key, texts in lists.items() if texts}
+    known = {key: texts for key, texts in lists.items() if texts}
+    if record.separate is not None:
+        known["separate"] = record.separate
+    return {key: [_escaped(text) for text in texts] for key, texts in known.items()}
 
 
 def _escaped(text: str) -> str:

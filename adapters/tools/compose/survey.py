@@ -10,8 +10,16 @@ from functools import partial
 
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.storage import Directories, PathInspector, Volume
+from adapters.shared.docker.storage import (
+    Directories,
+    HostPath,
+    PathInspector,
+    Volume,
+    is_as_checked_out,
+    is_mere_parent,
+)
 from adapters.tools.compose import agent, identity
+from adapters.tools.compose.data import volume_path
 from adapters.tools.compose.engine import Compose, Daemon
 from adapters.tools.compose.files import ENV, ProjectFiles, read_applied, read_claimed
 from adapters.tools.compose.layer_survey import layer_files
@@ -52,6 +60,7 @@ class Surveyor:
         # Only a first conversion looks for containers of this directory under another project's name.
         containers = daemon.containers(project.name, network_names, "" if applied else os.getcwd())
         paths = read_own(PathInspector(), filter(None, _paths_to_inspect(project, containers, volumes, applied)))
+        directories = Directories(os.getcwd(), os.path.realpath(daemon.info.directory))
         situation = Situation(
             me=me,
             hosts=hosts,
@@ -65,12 +74,21 @@ class Surveyor:
             volumes=volumes,
             images=daemon.images(project),
             paths=paths,
-            directories=Directories(os.getcwd(), os.path.realpath(daemon.info.directory)),
+            directories=directories,
             claims=agent.claims(project.name) if hosts else (),
             claimed=read_claimed(project.name),
+            empty_volumes=_empty_volumes([name for name in project.volumes if name in volumes], volumes, directories),
+            checked_out=self._checked_out(paths),
+            mere_parents=_mere_parents([it.path for it in paths.values()]),
             layer_files=partial(layer_files, daemon.address),
         )
         return identity.translated(project, situation) if hosts else situation
+
+    def _checked_out(self, paths: Mapping[str, HostPath]) -> list[str]:
+        checkout_s = os.stat(self.files.own[0]).st_mtime
+        inside = (it.path for it in paths.values() if it.has_files and it.path.startswith(f"{os.getcwd()}/"))
+        verdicts = read_own(lambda path: is_as_checked_out(path, checkout_s), inside)
+        return [path for path, is_untouched in verdicts.items() if is_untouched]
 
     def _other_starts(self, containers: Sequence[DockerContainer], *, is_first: bool) -> Iterator[OtherStart]:
         project = self.project
@@ -140,6 +158,17 @@ def _paths_to_inspect(
     if applied and applied.data:
         records = (applied.data[name] for name in applied.here if name in applied.data)
         yield from (source for record in records for source in record.storage if os.path.isabs(source))
+
+
+def _empty_volumes(names: Sequence[str], volumes: Mapping[str, Volume], directories: Directories) -> list[str]:
+    # A volume with options is mounted only while a container uses it.
+    plain = {str(volume_path(name, directories)): name for name in names if not volumes[name].options}
+    return [plain[source] for source, it in read_own(PathInspector(), plain).items() if it.exists and not it.has_files]
+
+
+def _mere_parents(paths: Sequence[str]) -> list[str]:
+    parents = (path for path in paths if any(other.startswith(f"{path}/") for other in paths))
+    return [path for path, is_mere in read_own(lambda path: is_mere_parent(path, paths), parents).items() if is_mere]
 
 
 def _real(paths: Sequence[str]) -> list[str]:

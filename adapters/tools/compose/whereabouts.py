@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import PurePath
 
-from adapters.tools.compose import data
+from adapters.tools.compose import data, overlaps
 from adapters.tools.compose.data import Kind, Storage
 from adapters.tools.compose.identity import nickname_of, with_nicknames
 from adapters.tools.compose.placement import hosts_in, place, services_in
@@ -46,11 +46,20 @@ class Whereabouts:
     """It is new to this host's placement, but a volume or the files of a directory show that it may have run here."""
     claims: tuple[DataClaim, ...] = ()
     """Those that stand, under its present name or a former one."""
+    unused: frozenset[str] = frozenset()
+    """The hosts that have claimed it, but whose directories have never had files."""
+    gains_data: bool = False
+    """It runs on this host, where it has had no data so far."""
 
     @property
     def placed(self) -> frozenset[str]:
         """The hosts of its previous placement."""
         return self.applied or self.stored
+
+    @property
+    def placed_with_data(self) -> frozenset[str]:
+        """Those of them on which it may have written something."""
+        return self.placed - self.unused
 
     @property
     def with_container(self) -> frozenset[str]:
@@ -68,13 +77,16 @@ def whereabouts(project: Project, service: str, words: Sequence[str], situation:
     storage, replicas = data.data_of(project, service, situation), situation.replicas.get(service, ())
     # This host may lack the image, which can declare volumes. Other hosts take shared storage for data.
     is_reported = any(replica.has_data for replica in replicas)
-    if not storage and (not is_reported or data.is_on_shared_storage(project, service, situation)):
+    if not storage and not is_reported:
+        return None
+    if not storage and data.is_on_shared_storage(project, service, situation):
         return None
     own_containers = _containers(project, service, situation)
     is_new = not _applied_hosts(service, situation)
     former_names = _predecessors(project, service, storage, words, situation) if is_new else []
     containers = (*own_containers, *(it for name in former_names for it in _containers(project, name, situation)))
     stored = {} if situation.applied else place((service, *former_names), situation.stored.placement)
+    claims = _claims(project, service, former_names, storage, situation)
     return Whereabouts(
         service=service,
         former_names=tuple(former_names),
@@ -83,8 +95,10 @@ def whereabouts(project: Project, service: str, words: Sequence[str], situation:
         applied=frozenset(host for name in (service, *former_names) for host in _applied_hosts(name, situation)),
         stored=frozenset(host for name in former_names or [service] for host in stored.get(name, ())),
         overruled=_overruled(service, containers, situation),
-        has_files_here=is_new and _has_files_here(service, storage, containers, situation),
-        claims=_claims(project, service, former_names, storage, situation),
+        has_files_here=is_new and _has_files_here(project, service, storage, containers, situation),
+        claims=claims,
+        unused=_unused(claims, storage, situation),
+        gains_data=bool(storage) and _had_no_data(project, service, situation),
     )
 
 
@@ -96,6 +110,7 @@ def data_records(
     succeeded = [name for evidence in found for name in evidence.former_names]
     departed = [name for name in earlier if name not in placement and name not in succeeded]
     records = {name: earlier[name] for name in departed[-DEPARTED_MAX:]}
+    parted = overlaps.parted_overlaps(project, placement, situation)
     for evidence in found:
         name, hosts = evidence.service, placement[evidence.service]
         former_names = (*evidence.former_names, *(earlier[name].former_names if name in earlier else ()))
@@ -106,6 +121,7 @@ def data_records(
             storage=sorted({item.identity for item in storage}),
             overruled=sorted(evidence.with_container - {*hosts, situation.me}),
             former_names=[it for it in dict.fromkeys(former_names) if _is_orphaned(project, it, situation)],
+            separate=sorted(overlap.entry for overlap in parted if overlap.writer == name),
         )
     return records
 
@@ -121,11 +137,32 @@ def _claims(
     def is_predecessor(claim: DataClaim) -> bool:
         if claim.service in project.services or project.is_partial:
             return False
-        if not claim.storage:
-            return is_new and (claim.service in former_names or situation.applied is None)
-        return claim.service in former_names or any(_name_on_any_host(it) in names for it in claim.storage)
+        is_succeeded = claim.service in former_names
+        if claim.storage:
+            return is_succeeded or any(_name_on_any_host(it) in names for it in claim.storage)
+        may_be_succeeded = is_succeeded or situation.applied is None
+        return is_new and may_be_succeeded
 
     return tuple(claim for claim in claims if claim.service == service or is_predecessor(claim))
+
+
+def _unused(claims: Sequence[DataClaim], storage: Sequence[Storage], situation: Situation) -> frozenset[str]:
+    # The claim of a host that cannot be reached may be outdated, and this host's may lag behind its disk.
+    current = [host.name for host in situation.hosts if host.is_connected]
+    if any(item.is_here for item in storage):
+        current = [name for name in current if name != situation.me]
+    to_paths = (claim for claim in claims if claim.storage and all(map(is_path, claim.storage)))
+    with_data = frozenset(claim.host for claim in claims if claim.has_data)
+    return frozenset(claim.host for claim in to_paths if claim.host in current) - with_data
+
+
+def _had_no_data(project: Project, service: str, situation: Situation) -> bool:
+    applied = situation.applied
+    if applied is None or applied.is_data_unknown:
+        return False
+    if service not in applied.here or service in applied.data:
+        return False
+    return not any(data.mounted(project, it, situation) for it in data.used_containers(project, service, situation))
 
 
 def _name_on_any_host(identity: str) -> str:
@@ -140,7 +177,7 @@ def _is_orphaned(project: Project, service: str, situation: Situation) -> bool:
 def _containers(project: Project, service: str, situation: Situation) -> list[Replica]:
     own = (
         Replica(situation.me, container.name, "ready" if container.state.is_running else "stopped")
-        for container in project.containers_of(service, situation.containers)
+        for container in data.used_containers(project, service, situation)
     )
     return [*own, *situation.replicas.get(service, ())]
 
@@ -168,16 +205,21 @@ def _overruled(service: str, containers: Sequence[Replica], situation: Situation
 
 
 def _has_files_here(
-    service: str, storage: Sequence[Storage], containers: Sequence[Replica], situation: Situation
+    project: Project, service: str, storage: Sequence[Storage], containers: Sequence[Replica], situation: Situation
 ) -> bool:
-    kinds = {item.kind for item in storage if item.is_here}
+    unused = list(situation.checked_out)
+    # Compose creates the volumes of a container before its start is refused.
+    if project.containers_of(service, situation.containers) and not data.used_containers(project, service, situation):
+        unused += situation.empty_volumes
+    kinds = {item.kind for item in storage if item.is_here and item.source not in unused}
     if Kind.VOLUME in kinds:
         # A project that was spread by hand, with `scale: 0`, has unused volumes on each host.
         return not any(container.is_on_network for container in containers)
     # Unlike volumes, directories are copied along with the project.
     stored_hosts = place([service], situation.stored.placement)[service]
-    is_placed_elsewhere = bool(containers) or (bool(stored_hosts) and situation.me not in stored_hosts)
-    return bool(kinds) and not is_placed_elsewhere
+    is_placed_elsewhere = bool(stored_hosts) and situation.me not in stored_hosts
+    is_elsewhere = bool(containers) or is_placed_elsewhere
+    return bool(kinds) and not is_elsewhere
 
 
 def _predecessors(
@@ -185,7 +227,7 @@ def _predecessors(
 ) -> list[str]:
     """Return the services that have left the file, and that had some of a new service's storage or may have had."""
     # In a partial project, they may only belong to another profile.
-    if project.is_partial or project.containers_of(service, situation.containers):
+    if project.is_partial or data.used_containers(project, service, situation):
         return []
     placed = situation.applied.placement if situation.applied else services_in(*situation.stored.placement)
     named = hosts_in(with_nicknames((*words, *situation.stored.placement)))
@@ -215,4 +257,6 @@ def _storage_of_departed(project: Project, service: str, situation: Situation) -
         return None
     # Only a placement that records data shows that a service had none.
     applied = situation.applied
-    return () if applied is not None and not applied.is_data_unknown and service in applied.placement else None
+    if applied is None or applied.is_data_unknown:
+        return None
+    return () if service in applied.placement else None

@@ -13,12 +13,11 @@ from enum import Enum
 
 from adapters.shared.command_line import Failure
 from adapters.tools.compose import data, host_part
-from adapters.tools.compose.data import Kind, Storage
+from adapters.tools.compose.data import Kind, Storage, is_volume
 from adapters.tools.compose.placement import without
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.stored import Contents
 from adapters.tools.compose.transfer.checks import Side, doubts, refuse
-from adapters.tools.compose.transfer.comparison import empty_mounts
 from adapters.tools.compose.transfer.compatibility import incompatibilities, tolerable_differences
 from adapters.tools.compose.transfer.containers import is_placeholder
 from adapters.tools.compose.transfer.messages import Offer, OfferedStorage, Settings
@@ -27,7 +26,6 @@ from adapters.tools.compose.transfer.storage import (
     Content,
     Inspection,
     Reader,
-    is_volume,
     megabytes,
     uncopyable,
     users_of,
@@ -56,6 +54,7 @@ class Slot:
     """Those that Compose would give the volume."""
     is_replaceable: bool
     """It is no volume that the user has created, or that has options."""
+    is_read_only: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,18 +94,19 @@ def plan_arrival(side: Side, reader: Reader, offer: Offer, settings: Settings, *
             f"replace it, first apply a placement on {me} that has {present} only on {side.other.name}"
         )
     refuse(incompatibilities(side, offer))
-    slots = [_slot(side, reader, offered) for offered in offer.storage]
+    read_only = [(service.name, path) for service in settings.services for path in service.read_only]
+    slots = [_slot(side, reader, it, is_read_only=any(at in read_only for at in it.mounts)) for it in offer.storage]
     refuse(uncopyable([(slot.storage, slot.before) for slot in slots], side.situation.directories))
     written = [slot for slot in slots if slot.action is not Action.KEEP]
     refuse(reason for slot in written for reason in _obstacles(side, slot, sets_aside=sets_aside))
     refuse(_lack_of_space(written))
     is_excluded = bool(applied and side.situation.stored.placement and set(services) <= set(applied.placement))
-    warnings = [*tolerable_differences(side, offer, settings), *empty_mounts(side, reader, settings)]
+    warnings = list(tolerable_differences(side, offer, settings))
     return Arrival(services, exclusion, slots=slots, is_excluded=is_excluded, warnings=warnings)
 
 
-def _slot(side: Side, reader: Reader, offered: OfferedStorage) -> Slot:
-    storage = _destination(side, offered)
+def _slot(side: Side, reader: Reader, offered: OfferedStorage, *, is_read_only: bool) -> Slot:
+    storage = _destination(side, offered, is_read_only=is_read_only)
     before = reader.inspect(storage)
     is_same_type = before.content is (Content.FILE if offered.is_file else Content.DIRECTORY)
     if before.content is Content.MISSING:
@@ -119,12 +119,13 @@ def _slot(side: Side, reader: Reader, offered: OfferedStorage) -> Slot:
         action = Action.SET_ASIDE
     volume = side.situation.volumes.get(storage.source) or side.project.volumes.get(storage.source)
     is_replaceable = not (volume and volume.options) and storage.source not in side.project.external_volumes
-    return Slot(offered, storage, before, action, _labels(side.project, storage), is_replaceable)
+    return Slot(offered, storage, before, action, _labels(side.project, storage), is_replaceable, is_read_only)
 
 
-def _destination(side: Side, offered: OfferedStorage) -> Storage:
-    candidates = [_declared_at(side, service, path) for service, path in offered.mounts]
-    if len({storage.source for storage in candidates}) != 1 or (offered.is_file and is_volume(candidates[0])):
+def _destination(side: Side, offered: OfferedStorage, *, is_read_only: bool) -> Storage:
+    candidates = [_declared_at(side, service, path, is_read_only=is_read_only) for service, path in offered.mounts]
+    is_one_place = len({storage.source for storage in candidates}) == 1
+    if not is_one_place or (offered.is_file and is_volume(candidates[0])):
         raise Failure(f"the {offered.name} is mounted differently here: give both hosts the same Compose files")
     storage = candidates[0]
     if not storage.source:
@@ -135,12 +136,14 @@ def _destination(side: Side, offered: OfferedStorage) -> Storage:
     return replace(storage, kind=Kind.FILE if offered.is_file else Kind.DIRECTORY)
 
 
-def _declared_at(side: Side, service: str, path: str) -> Storage:
+def _declared_at(side: Side, service: str, path: str, *, is_read_only: bool) -> Storage:
     is_known = service in side.project.services
-    for storage in data.declared(side.project, service, side.situation) if is_known else ():
+    mounts_of = data.read_only if is_read_only else data.declared
+    for storage in mounts_of(side.project, service, side.situation) if is_known else ():
         if storage.target == path:
             return storage
-    if is_known and side.plan.downloads and service not in side.situation.images:
+    lacks_image = is_known and service not in side.situation.images
+    if lacks_image and side.plan.downloads:
         # A dry run has not fetched the image, which may declare this volume.
         return Storage(Kind.ANONYMOUS, "", path)
     raise Failure(f"{service} mounts no data at {path} here: give both hosts the same Compose files and images")

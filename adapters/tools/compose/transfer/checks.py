@@ -31,6 +31,8 @@ class Side:
     existing_paths: Collection[str]
     """The sources of the project's bind mounts that exist, or may exist."""
     architecture: str
+    partial_copies: Collection[str] = ()
+    """The read-only volumes and paths that an interrupted move has begun to fill here."""
 
     def containers_of(self, *services: str) -> list[DockerContainer]:
         """Return this host's containers of some services."""

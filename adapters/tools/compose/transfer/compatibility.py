@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import PurePath
 
 from adapters.tools.compose import data
 from adapters.tools.compose.data import Kind
@@ -52,11 +53,12 @@ def _unfilled_mounts(side: Side, offered: OfferedService, offer: Offer) -> Itera
         if storage.kind is not Kind.ANONYMOUS and storage.target not in sent:
             yield f"{name} mounts data at {storage.target} only here: give both hosts the same Compose files"
     received = [it.source for service in offer.names for it in data.declared(side.project, service, side.situation)]
-    for mount in side.project.services[name].mounts:
-        if mount.kind != "bind" or mount.destination not in offered.other_paths or mount.source in side.existing_paths:
+    needed = [path for path in offered.other_paths if path not in sent]
+    for mount in (mount for mount in side.project.services[name].mounts if mount.kind == "bind"):
+        if mount.destination not in needed or mount.source in side.existing_paths:
             continue
-        path = side.situation.paths[mount.source].path
-        if not any(source and f"{path}/".startswith(f"{source}/") for source in received):
+        path = PurePath(side.situation.paths[mount.source].path)
+        if not any(source and data.are_nested(path, PurePath(source)) for source in received):
             yield f"{name} mounts {mount.source}, which is missing here, and is no data that moves: copy it first"
 
 

@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from adapters.shared.command_line import Failure
-from adapters.tools.compose.data import Kind
+from adapters.tools.compose.data import Kind, is_volume
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.steps import RemoveContainers, Step, WriteFiles
 from adapters.tools.compose.transfer import steps
@@ -43,7 +43,6 @@ from adapters.tools.compose.transfer.messages import (
 )
 from adapters.tools.compose.transfer.offer import Departure
 from adapters.tools.compose.transfer.steps import Expect, Send, TransferStep
-from adapters.tools.compose.transfer.storage import is_volume
 
 
 class Event(Enum):
@@ -155,6 +154,9 @@ def target_state(side: Side, arrival: Arrival, aside_suffix: str) -> State:
     exclude = steps.ExcludeServices(arrival.services, None if arrival.is_excluded else arrival.exclusion)
     pending = _phase(checks, undo=()) + _phase((exclude, *_leftovers(side, arrival)), undo=undo)
     wanted = [arrival.slots[index] for index in arrival.wanted]
+    mark, unmark_after_undo, unmark = _partial_copies(side, wanted)
+    pending += _phase(mark, undo=undo)
+    undo = (*unmark_after_undo, *undo)
     receive: list[TransferStep] = []
     for slot in wanted:
         if slot.action is Action.SET_ASIDE:
@@ -166,7 +168,7 @@ def target_state(side: Side, arrival: Arrival, aside_suffix: str) -> State:
         undo = (steps.DiscardStorage(slot.storage, kept), *undo)
         receive.append(steps.ReceiveStorage(slot.storage, kept.placeholders if kept else ()))
     verify = steps.VerifyStorage([slot.storage for slot in arrival.slots])
-    pending += _phase((Send(Ready()), *receive, verify), undo=undo)
+    pending += _phase((Send(Ready()), *receive, verify, *unmark), undo=undo)
     # A verified copy stays, unless the source says that it keeps the services.
     pending += tuple(Transition(step, undo, (Event.ABORTED,)) for step in (Send(Verified()), Expect(Switch())))
     return State(pending + _phase((*_placeholders(arrival), write_files, Send(Switched()), *finish)))
@@ -188,6 +190,13 @@ def _leftovers(side: Side, arrival: Arrival) -> Iterator[TransferStep]:
         yield RemoveContainers(placeholders)
     if side.record and set(side.record.services).intersection(arrival.services):
         yield steps.DeleteRecord(side.record)
+
+
+def _partial_copies(side: Side, wanted: Sequence[Slot]) -> list[list[TransferStep]]:
+    """Return the steps before read-only storage is filled, after that is undone, and after it is verified."""
+    filled, before = [slot.storage.source for slot in wanted if slot.is_read_only], list(side.partial_copies)
+    others = [source for source in before if source not in filled]
+    return [[steps.SavePartialCopies(sources)] if filled else [] for sources in ([*others, *filled], before, others)]
 
 
 def _set_aside(slot: Slot, suffix: str, undo: Sequence[TransferStep]) -> tuple[Transition, ...]:

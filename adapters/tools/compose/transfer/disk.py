@@ -10,16 +10,16 @@ import os
 import tarfile
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path, PurePath
+from pathlib import PurePath
 
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.storage import PLACEHOLDERS, file_systems
-from adapters.tools.compose.data import Kind, Storage
+from adapters.shared.docker.storage import PLACEHOLDERS, mounted_file_systems
+from adapters.tools.compose.data import Kind, Storage, is_volume
 from adapters.tools.compose.engine import Daemon
 from adapters.tools.compose.transfer import toolbox
 from adapters.tools.compose.transfer.channel import FRAME_SIZE_MAX
 from adapters.tools.compose.transfer.digest import archive_digest
-from adapters.tools.compose.transfer.storage import COPY_MANUALLY, Content, Inspection, is_volume
+from adapters.tools.compose.transfer.storage import COPY_MANUALLY, Content, Inspection
 from adapters.tools.compose.transfer.toolbox import Job, mount_option, output_of, piped
 
 DATA = "/v/data"
@@ -174,7 +174,7 @@ def _through_parent(storage: Storage, *, is_writable: bool) -> tuple[str, str]:
 
 def _parse_inspection(output: str, storage: Storage) -> Inspection:
     content, placeholders, size_kib, free_blocks, block_size, device, inode, owner, mode = output.splitlines()
-    mount_points = file_systems(Path("/proc/self/mounts").read_text(errors="surrogateescape"))
+    mount_points = mounted_file_systems()
     return Inspection(
         content=Content(content),
         size_bytes=int(size_kib) * 1024,

@@ -20,7 +20,7 @@ from adapters.tools.compose.transfer.containers import Containers
 from adapters.tools.compose.transfer.disk import Disk
 from adapters.tools.compose.transfer.messages import Digests, EndOfArchive
 from adapters.tools.compose.transfer.progress import report, with_progress
-from adapters.tools.compose.transfer.record import Record, RecordFile
+from adapters.tools.compose.transfer.record import Record, RecordFile, save_partial_copies
 from adapters.tools.compose.transfer.stopping import killed
 from adapters.tools.compose.transfer.storage import COPY_MANUALLY, Content, megabytes, users_of
 
@@ -95,6 +95,8 @@ class Executor:
         match step:
             case steps.ExcludeServices():
                 self._exclude(step)
+            case steps.SavePartialCopies(sources):
+                save_partial_copies(self.runner.project.name, sources)
             case steps.RenamePath(storage, suffix):
                 self.disk.rename(storage, suffix)
                 report(f"{self.runner.me} keeps its former {storage} as {storage.source}{suffix}")

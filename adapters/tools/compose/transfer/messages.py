@@ -1,7 +1,8 @@
 """The messages of a transfer, and their encoding. It performs no I/O.
 
 Any change to them, to their order or to the digests needs a new `VERSION`. Both hosts must have the same.
-`Settings` and `Differences` precede the offer only if both greetings announce them (`channel.py`).
+`Settings` and `Differences` precede the offer, and `Lacking` and `OtherMounts` follow it, only if both greetings
+announce them (`channel.py`).
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class ServiceSettings:
     layers: tuple[str, ...]
     """Those of its image; empty if unknown. Unlike its ID, they are equal in both of Docker's image stores."""
     read_only: tuple[str, ...]
-    """Where its container has read-only mounts with files that are not sent."""
+    """Where its container has read-only mounts with files that are not part of its data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +120,24 @@ class Offer:
 
 
 @dataclass(frozen=True, slots=True)
+class Lacking:
+    """The response to `Offer`: those of `ServiceSettings.read_only` that have no files on the target."""
+
+    mounts: tuple[tuple[str, str], ...] = ()
+    """Each as a service, and the path in its container."""
+
+
+@dataclass(frozen=True, slots=True)
+class OtherMounts:
+    """The response to `Lacking`."""
+
+    read_only: tuple[OfferedStorage, ...] = ()
+    """What the source adds to the offer."""
+    shares: tuple[tuple[str, str], ...] = ()
+    """Each service that has a network share on the source, with the path in its container."""
+
+
+@dataclass(frozen=True, slots=True)
 class Accept:
     """All checks of the target have passed."""
 
@@ -175,7 +194,8 @@ class Abort:
 
 
 Signal = Ready | Verified | Switch | Switched | Finished
-Message = OpenProject | Hello | Settings | Differences | Offer | Accept | EndOfArchive | Digests | Abort | Signal
+Negotiation = OpenProject | Hello | Settings | Differences | Offer | Lacking | OtherMounts | Accept
+Message = Negotiation | EndOfArchive | Digests | Abort | Signal
 
 
 class Aborted(Failure):

@@ -10,13 +10,22 @@ from adapters.shared.docker.container import DockerContainer
 from adapters.tools.compose import data
 from adapters.tools.compose.data import Kind, Storage
 from adapters.tools.compose.project import listed
+from adapters.tools.compose.risks import Risk
 from adapters.tools.compose.steps import StopServices
 from adapters.tools.compose.transfer.checks import Side, doubts, refuse
 from adapters.tools.compose.transfer.containers import is_placeholder
 from adapters.tools.compose.transfer.messages import Offer, OfferedService, OfferedStorage
 from adapters.tools.compose.transfer.record import Record, SavedContainer
 from adapters.tools.compose.transfer.stopping import stop_steps
-from adapters.tools.compose.transfer.storage import COPY_MANUALLY, Content, Inspection, Reader, uncopyable, users_of
+from adapters.tools.compose.transfer.storage import (
+    COPY_MANUALLY,
+    Content,
+    Inspection,
+    Reader,
+    readers_of,
+    uncopyable,
+    users_of,
+)
 from adapters.tools.compose.whereabouts import Whereabouts
 
 Mounts = Sequence[tuple[str, Storage]]
@@ -33,15 +42,17 @@ class Departure:
     record: Record
     warnings: Sequence[str]
     stops: Sequence[StopServices]
+    risks: Sequence[Risk] = ()
+    """Those of the copy, beyond the risks of the placement."""
 
 
 def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
-    """Plan the move of all services with data that leave this host for the other. Raises: Failure."""
+    """Plan the move of all services with files that leave this host for the other. Raises: Failure."""
     services = leaving_services(side)
     all_mounts = [(name, storage) for name in services for storage in _storage_of(side, name)]
     mounts = [(name, storage) for name, storage in all_mounts if storage.source]
     warnings = [_detached(name, storage) for name, storage in all_mounts if not storage.source]
-    if not mounts:
+    if not mounts and not any(_has_other_files(side, name) for name in services):
         refuse((*warnings, f"this host has no data of {listed(services)} to send: use --force instead of --send-to"))
     distinct = {storage.source: storage for _, storage in mounts}.values()
     inspected = dict(_inspected(storage, reader) for storage in distinct)
@@ -69,7 +80,8 @@ def plan_departure(side: Side, reader: Reader, command: str) -> Departure:
     containers = sorted(side.containers_of(*services), key=lambda container: container.started_at)
     saved = tuple(_saved(container, side.record) for container in containers)
     record = Record(command, side.other.peer, tuple(services), tuple(mounts), saved)
-    return Departure(offer, list(inspected), record, warnings, list(stop_steps(side, record)))
+    risks = list(_readers_left_behind(side, list(inspected)))
+    return Departure(offer, list(inspected), record, warnings, list(stop_steps(side, record)), risks)
 
 
 def leaving_services(side: Side) -> list[str]:
@@ -80,20 +92,22 @@ def leaving_services(side: Side) -> list[str]:
 
 
 def _leaving(side: Side) -> list[str]:
-    """Return the services with data that move, and their sidecars, which must stop and start with them."""
+    """Return the services with files that move, and their sidecars, which must stop and start with them."""
     me, target, record = side.situation.me, side.other.name, side.record
     placed_there = [name for name, hosts in side.plan.contents.applied.placement.items() if hosts == [target]]
     if record is not None:
         if record.target_peer != side.other.peer or not set(record.services) <= set(placed_there):
             raise Failure("an earlier move comes first; see 'If a move fails' in docs/how-to/compose-storage.md")
         return list(record.services)
-    with_data = [it.service for it in side.plan.found if it.service in placed_there and _has_current_data(it, me)]
-    if not with_data:
+    found = {evidence.service: evidence for evidence in side.plan.found}
+    with_data = [name for name in placed_there if name in found and _has_current_data(found[name], me)]
+    readers = [name for name in placed_there if name not in found and _moves_with_other_files(side, name)]
+    if not with_data and not readers:
         raise Failure(
             f"this placement moves no data from {me} to {target}: run this on the host that has the service, or "
             "without --send-to if it has already moved"
         )
-    return [name for name in placed_there if {name, *side.project.owners(name)}.intersection(with_data)]
+    return [name for name in placed_there if {name, *side.project.owners(name)}.intersection((*with_data, *readers))]
 
 
 def _outdated(side: Side, services: Sequence[str]) -> Iterator[str]:
@@ -116,6 +130,33 @@ def _has_current_data(evidence: Whereabouts, me: str) -> bool:
         # A container that has bypassed the placement has outdated data.
         return me in evidence.applied
     return me in evidence.with_container | evidence.stored or evidence.has_files_here
+
+
+def _moves_with_other_files(side: Side, service: str) -> bool:
+    """Return whether a service without data leaves this host, and needs files that the target may lack."""
+    applied, target = side.situation.applied, side.other.name
+    if any(replica.host == target for replica in side.situation.replicas.get(service, ())):
+        return False
+    if applied is None:
+        return bool(side.containers_of(service)) and _has_other_files(side, service)
+    is_leaving = service in applied.here and target not in applied.placement[service]
+    return is_leaving and _has_other_files(side, service)
+
+
+def _has_other_files(side: Side, service: str) -> bool:
+    project, situation = side.project, side.situation
+    reads_files = any(it.is_here or it.kind is Kind.FILE for it in data.read_only(project, service, situation))
+    return reads_files or bool(data.shares(project, service, situation))
+
+
+def _readers_left_behind(side: Side, moving: Sequence[Storage]) -> Iterator[Risk]:
+    """A backup would keep succeeding, with today's data. `overlaps.py` covers the project's own services."""
+    others = [container for container in side.containers if container.compose_project != side.project.name]
+    for storage in moving:
+        if readers := listed(readers_of(storage, others, side.situation.directories)):
+            text = f"{readers} would keep reading the abandoned copy of the {storage}"
+            advice = f"Move such a job to {side.other.name}. If it does not need that data, remove it during the move."
+            yield Risk(text, [advice])
 
 
 def _is_suspended(side: Side) -> bool:

@@ -1,4 +1,4 @@
-"""Stores what the source must remember until a move has finished, beside the host's file.
+"""Stores what the hosts must remember until a move has finished, beside the host's file.
 
 Between the two hosts' switches, each one's placement names the other. Only this record then shows which host has the
 current data, also after Compose has removed the stopped containers. A version may only add fields with defaults.
@@ -7,6 +7,8 @@ current data, also after Compose has removed the stopped containers. A version m
 from __future__ import annotations
 
 import json
+import os
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from adapters.shared.atomic_file import atomic_update
 from adapters.shared.command_line import Failure
 from adapters.tools.compose.data import Storage
 from adapters.tools.compose.files import READABLE
+from adapters.tools.compose.host_directory import host_file
 from adapters.tools.compose.project import listed
 from adapters.tools.compose.stored import Applied
 from core.formats.serialization import PlainError, codec_of
@@ -72,3 +75,20 @@ class RecordFile:
         """Replace or delete the record durably. Raises: OSError."""
         data = None if record is None else json.dumps(codec_of(Record).plain(record)).encode()
         atomic_update({self.path: data}, READABLE)
+
+
+def load_partial_copies(project: str) -> tuple[str, ...]:
+    """Return the read-only storage that a move to this host has begun to fill. Raises: OSError."""
+    try:
+        return tuple(map(os.fsdecode, _partial_copies_file(project).read_bytes().split(b"\0")))
+    except FileNotFoundError:
+        return ()
+
+
+def save_partial_copies(project: str, sources: Sequence[str]) -> None:
+    """Replace that list durably. Without it, a repeated move would take half a library for the target's own."""
+    atomic_update({_partial_copies_file(project): b"\0".join(map(os.fsencode, sources)) or None}, READABLE)
+
+
+def _partial_copies_file(project: str) -> Path:
+    return host_file(project).with_suffix(".partial")

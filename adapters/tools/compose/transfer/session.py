@@ -19,7 +19,7 @@ from adapters.tools.compose.transfer.dialogue import Event, State, event_of
 from adapters.tools.compose.transfer.disk import Disk
 from adapters.tools.compose.transfer.executor import Executor
 from adapters.tools.compose.transfer.messages import Hello, Options
-from adapters.tools.compose.transfer.record import RecordFile
+from adapters.tools.compose.transfer.record import RecordFile, load_partial_copies
 from adapters.tools.compose.workspace import Workspace
 
 LOCK_WAIT_S = 2 * SILENCE_S
@@ -77,6 +77,7 @@ class Session(contextlib.ExitStack):
                 source for source, path in situation.paths.items() if path.has_files or os.path.exists(source)
             ],
             architecture=os.uname().machine,
+            partial_copies=load_partial_copies(workspace.project.name),
         )
 
     def run(self, side: Side, state: State, on_failure: Callable[[str], None]) -> State:

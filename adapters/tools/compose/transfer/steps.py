@@ -130,6 +130,13 @@ class LiftExclusion(RestoreFiles):
 
 
 @dataclass(frozen=True, slots=True)
+class SavePartialCopies(Unlisted):
+    """Remember which read-only volumes and paths may be incomplete."""
+
+    sources: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
 class RenamePath:
     """Set a directory or a file aside."""
 
@@ -227,6 +234,7 @@ SourceStep = (
 )
 TargetStep = (
     ExcludeServices
+    | SavePartialCopies
     | RenamePath
     | CopyVolume
     | CreateStorage

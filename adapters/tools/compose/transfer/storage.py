@@ -10,8 +10,8 @@ from pathlib import PurePath
 from typing import Protocol
 
 from adapters.shared.docker.container import DockerContainer
-from adapters.shared.docker.storage import Directories
-from adapters.tools.compose.data import Kind, Storage
+from adapters.shared.docker.storage import Directories, is_monitored
+from adapters.tools.compose.data import Storage, host_path
 
 COPY_MANUALLY = "see 'Copy the data manually' in docs/how-to/compose-storage.md"
 
@@ -55,18 +55,6 @@ class Reader(Protocol):
         """Return the digest of its contents."""
 
 
-def is_volume(storage: Storage) -> bool:
-    """Return whether Docker manages the storage."""
-    return storage.kind in (Kind.VOLUME, Kind.ANONYMOUS)
-
-
-def host_path(storage: Storage, directories: Directories) -> PurePath:
-    """Return where the files are on the host."""
-    if is_volume(storage):
-        return PurePath(directories.docker, "volumes", storage.source, "_data")
-    return PurePath(storage.source)
-
-
 def uncopyable(inspected: Sequence[tuple[Storage, Inspection]], directories: Directories) -> Iterator[str]:
     """Yield why some storage cannot be copied as independent archives."""
     for storage, inspection in inspected:
@@ -96,6 +84,13 @@ def users_of(
         if mount.name == storage.source or PurePath(mount.source).is_relative_to(path)
         if not only_writers or (mount.is_writable and container.state.is_running)
     ]
+
+
+def readers_of(storage: Storage, containers: Sequence[DockerContainer], directories: Directories) -> list[str]:
+    """Return the names of the containers that see the storage, also through a parent directory, as backups do."""
+    parents = [str(it) for it in host_path(storage, directories).parents if not is_monitored(it, directories)]
+    above = [container.name for container in containers if any(it.source in parents for it in container.mounts)]
+    return [*users_of(storage, containers, directories), *above]
 
 
 def megabytes(size_bytes: float) -> str:

@@ -9,7 +9,19 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.docker.storage import Directories, HostPath, PathInspector, PathKind, Volume, file_systems, is_data
+from adapters.shared.docker import storage
+from adapters.shared.docker.storage import (
+    CHECKOUT_FILES_MAX,
+    Directories,
+    HostPath,
+    PathInspector,
+    PathKind,
+    Volume,
+    file_systems,
+    is_as_checked_out,
+    is_data,
+    is_mere_parent,
+)
 
 DIRECTORIES = Directories("/tmp/shop", docker="/mnt/docker")
 DATA = (
@@ -106,3 +118,38 @@ def test_a_directory_that_this_user_cannot_read_may_have_files(tmp_path: Path, m
         patch.setattr(os, "scandir", refuse)
         described = PathInspector()(str(tmp_path))
     assert described.has_files
+
+
+@pytest.mark.parametrize(("written_s", "expected"), [(100.1, True), (101, False), (50, False)])
+def test_a_directory_is_as_checked_out_only_if_all_of_it_is_as_old_as_the_project(
+    tmp_path: Path, written_s: float, expected: bool
+) -> None:
+    (tmp_path / "sites").mkdir()
+    (tmp_path / "sites/default").write_text("server {}")
+    for name, modified_s in ((".", 100), ("sites", 100), ("sites/default", written_s)):
+        os.utime(tmp_path / name, (modified_s, modified_s))
+    assert is_as_checked_out(str(tmp_path), 100) is expected
+
+
+@pytest.mark.parametrize("count", [CHECKOUT_FILES_MAX - 1, CHECKOUT_FILES_MAX])
+def test_a_large_directory_is_no_configuration(tmp_path: Path, count: int) -> None:
+    for path in (*(tmp_path / str(number) for number in range(count)), tmp_path):
+        path.touch()
+        os.utime(path, (100, 100))
+    assert is_as_checked_out(str(tmp_path), 100) is (count < CHECKOUT_FILES_MAX)
+
+
+def test_a_share_that_is_mounted_on_demand_is_a_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    tables = iter([{"/nas": "autofs"}, {"/nas": "nfs4"}])
+    monkeypatch.setattr(storage, "mounted_file_systems", lambda: next(tables))
+    described = PathInspector()("/nas/missing")
+    assert (described.is_share, described.exists) == (True, False)
+
+
+def test_a_parent_of_mounts_has_files_of_its_own_at_any_depth(tmp_path: Path) -> None:
+    (tmp_path / "apps/db").mkdir(parents=True)
+    for name in (".gitkeep", "apps/db/rows"):
+        (tmp_path / name).touch()
+    assert is_mere_parent(str(tmp_path), [f"{tmp_path}/apps/db"])
+    (tmp_path / "apps/film").touch()
+    assert not is_mere_parent(str(tmp_path), [f"{tmp_path}/apps/db"])

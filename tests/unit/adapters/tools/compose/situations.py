@@ -90,9 +90,16 @@ def after(words: str, project: Project | None = None, **fields: object) -> dict:
     return {"stored": earlier.stored, "applied": earlier.applied}
 
 
+def after_0_17(words: str, project: Project | None = None) -> dict:
+    """Return the same without what 0.17.0 did not record."""
+    files = after(words, project)
+    records = {name: replace(record, separate=None) for name, record in files["applied"].data.items()}
+    return files | {"applied": replace(files["applied"], data=records)}
+
+
 def after_0_11(words: str, project: Project | None = None) -> dict:
     """Return the same without what 0.11.0 did not record."""
-    files = after(words, project)
+    files = after_0_17(words, project)
     return {"stored": replace(files["stored"], peers={}), "applied": replace(files["applied"], peers={}, directory="")}
 
 

@@ -51,12 +51,12 @@ def replaced(planned: Plan) -> list[str]:
 
 
 def test_a_refusal_says_where_the_data_was_and_when_to_override_it() -> None:
-    message = text(plan("a", claims=[claim("b")]))
+    message = text(plan("a b=", claims=[claim("b")]))
     assert "db would move from b to a without its data" in message
-    for part in ("last used on b, in shop_data", "--send-to", "restored a backup", "fresh start", "unrelated project"):
+    for part in ("last used on b, in shop_data", "--send-to", "restored a backup", "fresh start"):
         assert part in message
-    assert "unrelated" not in text(plan("a b=", claims=[claim("b")]))
-    assert "This host has volume shop_data" in text(plan("a", claims=[claim("b")], **VOLUME_HERE))
+    assert "unrelated" not in message
+    assert "This host has volume shop_data" in text(plan("a b=", claims=[claim("b")], **VOLUME_HERE))
 
 
 def test_the_claim_of_a_removed_namesake_is_not_this_hosts() -> None:

@@ -169,8 +169,6 @@ LABELS = {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: "web", COMPOSE_CONFIG_HASH: 
 NOTED = {
     "empty volumes and only this host's files: db": ("a", shop(), {}),
     ANONYMOUS: ("b=db a", shop(), here(volume=ANONYMOUS)),
-    "/srv/media (db, web)": ("b=db a", MEDIA, {}),
-    "services share them": ("", MEDIA, after("b=db a")),
     "discovery socket": ("a", shop(web=bind("/var/run/docker.sock")), {}),
     "stay local": ("a", shop({"external": True}), BRIDGE),
     "network create --driver weavenet --ipam-driver null": ("a", shop({"external": True}), BRIDGE),

@@ -195,7 +195,7 @@ HARMLESS = {
     "a stored host that is off": ("b=db a", shop(), after("b=db a") | {"hosts": HOSTS[:1]}),
     "a read-only directory": ("b=db a", shop(db=bind("/srv/db", read_only=True)), with_files("/srv/db")),
     "the system's directory": ("b=db a", shop(db=bind("/var/log")), here(path="/var/log")),
-    "a network file system": ("b=db a", shop(db=bind("/mnt/nas")), here(path="/mnt/nas")),
+    "a network file system": ("b=db a", shop(db=bind("/mnt/nas")), here(path="/mnt/nas") | on("b", "web")),
     "an NFS volume": ("b=db a", NFS, here()),
     "an NFS volume that the other host takes for data": ("a", NFS, on("b", has_data=True)),
     "an external NFS volume": (

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.container import State
+from adapters.shared.docker.container import DockerContainer, State
 from adapters.shared.docker.storage import HostPath, Volume
 from adapters.tools.compose.data import Storage
 from adapters.tools.compose.engine import parse_image
@@ -20,8 +20,11 @@ from adapters.tools.compose.steps import StopServices
 from adapters.tools.compose.transfer.acceptance import Action, Arrival, plan_arrival
 from adapters.tools.compose.transfer.checks import Side, identify
 from adapters.tools.compose.transfer.comparison import differences, refuse_differences, settings_of
+from adapters.tools.compose.transfer.dialogue import target_state
 from adapters.tools.compose.transfer.messages import Hello, Offer, Settings
 from adapters.tools.compose.transfer.offer import Departure, plan_departure
+from adapters.tools.compose.transfer.other_mounts import lacking, unmet_needs, with_other_mounts
+from adapters.tools.compose.transfer.steps import CreateStorage, SavePartialCopies, VerifyStorage
 from adapters.tools.compose.transfer.stopping import killed
 from adapters.tools.compose.transfer.storage import Content, Inspection
 from adapters.tools.compose.transfer.unfinished import is_still_needed
@@ -211,39 +214,106 @@ LIBRARY = db_with(volumes=[NAMED, SECOND | {"source": "/srv/media", "read_only":
 READS_SENT_VOLUME = db_with(volumes=[NAMED, NAMED | {"target": "/second", "read_only": True}])
 
 
+ON_NAS = db_with(volumes=[NAMED, SECOND | {"source": "/mnt/nas", "read_only": True}])
+HAS_LIBRARY = with_files("/srv/media")
+WRITER = container("downloader", "other", path="/srv/media")
+
+
+def negotiate(source: Side, target: Side, disk: Inspection = FILES) -> tuple[Offer, Settings, str]:
+    """Return the final offer, the source's settings, and the target's risks."""
+    departure = plan_departure(source, FakeReader(disk), "the command")
+    sent = settings_of(source, FakeReader(disk), departure, {}, {})
+    wanted = lacking(target, FakeReader(NOTHING), sent)
+    departure, others = with_other_mounts(source, FakeReader(disk), departure, wanted)
+    assert len(departure.storage) == len(departure.offer.storage)
+    return departure.offer, sent, "\n".join(risk.text for risk in unmet_needs(target, sent, wanted, others))
+
+
+def source_of(project: Project, *others: DockerContainer, **fields: object) -> Side:
+    return side([A, B, C], project, ("/srv/media",), **{"containers": [DB, *others]} | fields)
+
+
+def target_of(project: Project, **fields: object) -> Side:
+    return side([B, A, C], project, (), **fields)
+
+
 @pytest.mark.parametrize(
-    ("on_source", "target", "on_target", "text"),
+    ("source", "target", "is_copied", "risk"),
     [
-        (with_files("/srv/media"), LIBRARY, {}, "the directory /srv/media has no files on b"),
-        (with_files("/srv/media"), shop(), {}, "b mounts nothing there"),
-        (with_files("/srv/media"), LIBRARY, with_files("/srv/media"), ""),
-        (
-            with_files("/srv/media"),
-            db_with(volumes=[NAMED, SECOND | {"source": "/mnt/nas", "read_only": True}]),
-            {},
-            "",
-        ),
-        ({}, LIBRARY, {}, ""),
+        (source_of(LIBRARY, **HAS_LIBRARY), target_of(LIBRARY), True, ""),
+        (source_of(LIBRARY, **HAS_LIBRARY), target_of(LIBRARY, **HAS_LIBRARY), False, ""),
+        (source_of(LIBRARY, **HAS_LIBRARY), target_of(ON_NAS), False, ""),
+        (source_of(LIBRARY), target_of(LIBRARY), False, ""),
+        (source_of(LIBRARY, **HAS_LIBRARY), target_of(shop()), False, "b mounts nothing there"),
+        (source_of(LIBRARY, WRITER, **HAS_LIBRARY), target_of(LIBRARY), False, "which a cannot send"),
+        (source_of(ON_NAS), target_of(ON_NAS), False, ""),
+        (source_of(ON_NAS), target_of(LIBRARY, **HAS_LIBRARY), False, "network share at /second on a, but not on b"),
     ],
 )
-def test_a_read_only_directory_with_files_only_on_the_source_is_named(
-    on_source: dict, target: Project, on_target: dict, text: str
+def test_a_read_only_mount_is_copied_if_the_target_lacks_it(
+    source: Side, target: Side, is_copied: bool, risk: str
 ) -> None:
-    warnings = arrive(target, settings=settings(LIBRARY, **on_source), **on_target).warnings
-    assert [text in warning for warning in warnings] == [True] * bool(text)
+    offer, _, risks = negotiate(source, target)
+    assert [it.name for it in offer.storage[1:]] == ["directory /srv/media"] * is_copied
+    assert risk in risks
+    assert bool(risks) == bool(risk)
 
 
-@pytest.mark.parametrize(("content", "warnings"), [(Content.DIRECTORY, 1), (Content.EMPTY, 0)])
-def test_a_read_only_volume_with_files_is_named_unless_it_is_sent(content: Content, warnings: int) -> None:
+def test_a_read_only_volume_is_copied_unless_it_is_also_data() -> None:
     config = copy.deepcopy(READS_SENT_VOLUME.config)
     config["services"]["db"]["volumes"][1]["source"] = "films"
     config["volumes"]["films"] = {"name": "films"}
-    project = Project(config)
     volumes = {name: Volume(name) for name in ("shop_data", "films")}
-    assert (
-        len(arrive(project, settings=settings(project, disk=Inspection(content), volumes=volumes)).warnings) == warnings
+    for project, expected in ((Project(config), ["volume films"]), (READS_SENT_VOLUME, [])):
+        offer, _, risks = negotiate(source_of(project, volumes=volumes), target_of(project))
+        assert ([it.name for it in offer.storage[1:]], risks) == (expected, "")
+
+
+@pytest.mark.parametrize(("mere_parents", "is_refused"), [(["/srv/db"], False), ([], True)])
+def test_a_read_only_parent_of_the_data_must_have_no_further_files(mere_parents: list[str], is_refused: bool) -> None:
+    project = db_with(volumes=[SECOND | {"read_only": True}, SECOND | {"source": "/srv/db/wal", "target": "/data"}])
+    paths = PATHS | {path: HostPath(path, has_files=True) for path in ("/srv/db", "/srv/db/wal")}
+    source = source_of(
+        project, containers=[container("db", path="/srv/db/wal")], paths=paths, mere_parents=mere_parents
     )
-    assert arrive(READS_SENT_VOLUME, settings=settings(READS_SENT_VOLUME, volumes=volumes)).warnings == []
+    assert ("which a cannot send" in negotiate(source, target_of(project))[2]) is is_refused
+
+
+def test_a_read_only_copy_counts_as_partial_until_it_is_verified() -> None:
+    target = target_of(LIBRARY)
+    offer, sent, _ = negotiate(source_of(LIBRARY, **HAS_LIBRARY), target)
+    arrival = plan_arrival(target, FakeReader(replace(NOTHING, free_bytes=10**8)), offer, sent, sets_aside=False)
+    pending = [it.step for it in target_state(target, arrival, ".old").pending]
+    relevant = (SavePartialCopies, CreateStorage, VerifyStorage)
+    first, *_, verify, last = (step for step in pending if isinstance(step, relevant))
+    assert (first, type(verify), last) == (SavePartialCopies(["/srv/media"]), VerifyStorage, SavePartialCopies([]))
+
+    interrupted = replace(target_of(LIBRARY, **HAS_LIBRARY), partial_copies=["/srv/media"])
+    assert negotiate(source_of(LIBRARY, **HAS_LIBRARY), interrupted)[0] == offer
+
+
+def test_data_is_not_put_into_a_read_only_mount() -> None:
+    with pytest.raises(Failure, match="mounts no data at /data here"):
+        arrive(shop(db={"volumes": [NAMED | {"read_only": True}]}))
+
+
+@pytest.mark.parametrize("path", ["/srv/media", "/mnt/nas"])
+def test_a_service_without_data_moves_with_its_other_files(path: str) -> None:
+    project = shop(db=bind(path, read_only=True))
+    departure = depart(project, containers=[container("db")], **HAS_LIBRARY)
+    assert (departure.offer.names, departure.storage) == (("db",), [])
+
+
+@pytest.mark.parametrize(
+    ("path", "is_named"),
+    [
+        *((path, True) for path in ("/var/lib/docker/volumes", "/var/lib/docker/volumes/shop_data/_data/base")),
+        *((path, False) for path in ("/", "/var/lib/docker", "/var/log", "/var/lib/docker/volumes/other")),
+    ],
+)
+def test_a_reader_of_another_project_must_not_stay_with_the_abandoned_copy(path: str, is_named: bool) -> None:
+    risks = depart(containers=[DB, container("backup", "other", path=path, is_running=False)]).risks
+    assert ["other-backup-1 would keep reading" in risk.text for risk in risks] == [True] * is_named
 
 
 def test_the_image_that_has_written_the_data_counts_after_an_edit() -> None:
