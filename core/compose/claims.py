@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from core.facts.types import DataClaimRecord
+from core.facts.compose_records import DataClaimRecord
 from core.formats.numbers import whole_number
 from core.types import PeerName
 
