@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
 from tests.docker.versions.compose_directory import IDLE, Directory, on_both
 from tests.docker.versions.docker_pair import Pair, docker_pair, reboot, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.support import debian_root
 from tests.support.waiting import eventually, eventually_contains
 
 SERVER = IDLE | {"restart": "unless-stopped"}
@@ -17,9 +18,12 @@ DB = SERVER | {"volumes": ["data:/data"]}
 HEALTH = "busybox wget -qO- http://127.0.0.1:6784/healthz?project="
 
 
-@pytest.fixture(scope="module", params=DOCKERS)
+@pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     with docker_pair(request.param, tmp_path_factory.mktemp("starts")) as pair:
+        for host in pair if request.param == "installed" else ():
+            # Debian 12 has only Compose 1.
+            host("install", "-D", str(debian_root.compose()), "/usr/local/lib/docker/cli-plugins/docker-compose")
         yield pair
 
 
