@@ -5,11 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterator
 
-from adapters.tools.compose.claims import Taking
 from adapters.tools.compose.data import Kind
 from adapters.tools.compose.moves import Move
 from adapters.tools.compose.project import listed
 from adapters.tools.compose.whereabouts import Whereabouts
+from core.compose.taking import Taking
 
 RECOVERY = "see 'Recover from a lost host' in docs/how-to/compose-storage.md"
 

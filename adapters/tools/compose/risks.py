@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from adapters.tools.compose import checkouts, data, identity, needed_mounts, networks, origin, overlaps
-from adapters.tools.compose.claims import Taking
 from adapters.tools.compose.copy_advice import advice_for, advice_for_claims, is_other_project
 from adapters.tools.compose.data import Kind
 from adapters.tools.compose.moves import Change, Move, move_of
@@ -15,6 +14,7 @@ from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Contents
 from adapters.tools.compose.whereabouts import Whereabouts
+from core.compose.taking import Taking
 
 
 @dataclass(frozen=True, slots=True)
