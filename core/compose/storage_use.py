@@ -7,13 +7,12 @@ from collections.abc import Collection
 from core.compose import claimed_storage
 from core.compose.claimed_storage import Use
 from core.compose.claims import ClaimId, DataClaim
-from core.containers.description import ANONYMOUS, STOPPED, UNKNOWN, Sighting
+from core.containers.description import ANONYMOUS, STOPPED, UNKNOWN, Description, Sighting
 from core.containers.tracker import Tracker
 from core.context import Context
 from core.events import ContainerStarted, ProjectsDeclared
 from core.facts.keys import read_container_key, read_local_container_key
 from core.facts.types import ContainerRecord, LocalContainerRecord
-from core.ordered_set import OrderedSet
 
 Service = tuple[str, str]
 """A project and one of its services."""
@@ -31,8 +30,8 @@ class StorageUse:
         """The storage that this host's files claim."""
         self._running: dict[str, Service] = {}
         """By the container's ID."""
-        self._starting: OrderedSet[str] = OrderedSet()
-        """Those of them whose paths may not have been read since their start."""
+        self._starting: dict[str, Description] = {}
+        """Those of them that were not described since their start, with the description of their previous run."""
         self._undescribed = _published_as_running(context)
         """The containers that ran under the previous agent, until Docker describes them."""
         self._with_storage: dict[ClaimId, list[str]] = {}
@@ -51,7 +50,7 @@ class StorageUse:
         ident, container = event.container, self._tracker.containers.get(event.container)
         if container and container.description and container.description.service:
             self._running[ident] = container.description.project, container.description.service
-            self._starting.add(ident)
+            self._starting[ident] = container.description
         for containers in self._with_storage.values():
             if ident in containers:
                 containers.remove(ident)
@@ -62,9 +61,11 @@ class StorageUse:
         for ident in self._tracker.changed:
             container = self._tracker.containers.get(ident)
             description = container and container.description
+            if description is not None and description is self._starting.get(ident):
+                # Reading its paths has made it count as changed.
+                continue
             before = self._running.pop(ident, None)
-            has_changed |= ident in self._starting
-            self._starting.discard(ident)
+            has_changed |= self._starting.pop(ident, None) is not None
             is_described = description is not None and description.state != UNKNOWN
             if description and is_described and description.service and description.state != STOPPED:
                 self._running[ident] = description.project, description.service

@@ -206,6 +206,15 @@ def test_a_running_container_keeps_a_directory_that_is_moved_away(shop: PlacedSh
     assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
 
 
+def test_files_that_a_container_writes_before_it_is_described_are_no_restore(shop: PlacedShop) -> None:
+    see(shop.home, BLANK)
+    db = shop.start(shop.home, "db", "bridge:shop_default", state=STOPPED, **DB)
+    shop.home.happens(ContainerStarted(db.description.id))
+    see(shop.home, replace(BLANK, is_present=True))
+    db.change(state="ready")
+    assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
+
+
 def test_a_refusal_ends_with_a_container_that_was_removed_unseen(shop: PlacedShop) -> None:
     request(shop.vps)
     shop.vps.happens(ContainersListed(()))
