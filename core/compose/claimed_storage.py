@@ -16,6 +16,8 @@ from core.containers.description import ANONYMOUS, Sighting
 
 Sightings = Mapping[str, Sighting]
 """By source."""
+EARLIER_MAX = 4
+"""The directories that are remembered for a path: its disk, the bare mount point, and two more."""
 
 
 class State(Enum):
@@ -58,6 +60,8 @@ class Path(Enum):
     """Another directory has files, and a container has started since it was last seen."""
     FILLED = auto()
     """Another directory was empty while Docker was not watched, as at a boot, and now has files."""
+    UNCOVERED = auto()
+    """Another directory has files, and was there before, as a mount point that a container has once filled."""
     STARTED_ON_EMPTY = auto()
     """Another directory is empty, and a container has started on it."""
     GONE = auto()
@@ -83,6 +87,7 @@ PATH_TRANSITIONS = {
     Path.RESTORED:         (USED,   USED,    USED,    USED,    LOST),
     Path.STARTED_ON_FILES: (USED,   USED,    USED,    LOST,    LOST),
     Path.FILLED:           (USED,   LOST,    LOST,    LOST,    LOST),
+    Path.UNCOVERED:        (USED,   LOST,    LOST,    LOST,    LOST),
     Path.STARTED_ON_EMPTY: (UNUSED, LOST,    LOST,    LOST,    LOST),
     Path.GONE:             (UNUSED, MISSING, MISSING, MISSING, MISSING),
     Path.IN_RAM:           (UNUSED, UNUSED,  UNUSED,  LOST,    LOST),
@@ -98,6 +103,8 @@ class Storage:
     inode: int = 0
     directory: str = ""
     """The original, as in `Sighting`; empty if only its inode is known."""
+    earlier: tuple[str, ...] = ()
+    """The directories that the path has been since it was first missing, with the present one last."""
 
     def is_original(self, sighting: Sighting) -> bool:
         """Return whether a path leads to what the service has used, with or without files."""
@@ -138,7 +145,13 @@ def storage_of(claim: DataClaim) -> dict[str, Storage]:
     directories = dict(zip(claim.used, claim.directories, strict=False))
     states = dict.fromkeys(claim.used, USED) | dict.fromkeys(claim.missing, MISSING)
     states |= dict.fromkeys(claim.emptied, EMPTIED) | dict.fromkeys(claim.lost, LOST)
-    return {name: Storage(state, inodes.get(name, 0), directories.get(name, "")) for name, state in states.items()}
+    earlier = {
+        name: tuple(filter(None, text.split(","))) for name, text in zip(claim.used, claim.earlier, strict=False)
+    }
+    return {
+        name: Storage(state, inodes.get(name, 0), directories.get(name, ""), earlier.get(name, ()))
+        for name, state in states.items()
+    }
 
 
 def with_storage(claim: DataClaim, storage: tuple[str, ...]) -> DataClaim:
@@ -184,7 +197,11 @@ def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Stor
     else:
         row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
     state = row[list(State).index(storage.state)]
-    return Storage(USED, sighting.inode, sighting.directory) if state is USED else replace(storage, state=state)
+    if sighting.directory and (storage.earlier or state in (MISSING, LOST)):
+        others = [directory for directory in storage.earlier if directory != sighting.directory]
+        storage = replace(storage, earlier=(*others, sighting.directory)[-EARLIER_MAX:])
+    storage = replace(storage, state=state)
+    return replace(storage, inode=sighting.inode, directory=sighting.directory) if state is USED else storage
 
 
 def _volume_finding(sighting: Sighting) -> Volume:
@@ -203,6 +220,8 @@ def _path_finding(storage: Storage, sighting: Sighting, use: Use) -> Path:
     if sighting.is_present:
         if sighting.is_new:
             return Path.FILLED
+        if sighting.directory in storage.earlier[:-1]:
+            return Path.UNCOVERED
         return Path.STARTED_ON_FILES if use.has_started else Path.RESTORED
     # Docker creates what a container mounts, so one that runs without it still has the directory that was moved away.
     return Path.STARTED_ON_EMPTY if use.has_started and sighting.inode else Path.GONE
@@ -223,8 +242,10 @@ def _is_blank(claim: DataClaim, seen: Sightings, use: Use) -> bool:
 def _with_states(claim: DataClaim, storage: Mapping[str, Storage]) -> DataClaim:
     used = {identity: it for identity, it in storage.items() if it.state is not UNUSED}
     directories = tuple(it.directory for it in used.values())
+    earlier = tuple(",".join(it.earlier) for it in used.values())
     return replace(
         claim,
+        earlier=earlier if any(earlier) else (),
         used=tuple(used),
         inodes=tuple(it.inode for it in used.values()),
         directories=directories if any(directories) else (),

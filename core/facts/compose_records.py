@@ -84,3 +84,5 @@ class DataClaimRecord:
     """Which directory or file each of `used` was, as in `Sighting`; empty for a volume, and if none is known."""
     emptied: tuple[str, ...] = ()
     """Those of `missing` that are still there, but have lost their files while no container used them."""
+    earlier: tuple[str, ...] = ()
+    """For each of `used`, the directories that it has been since it was first missing, separated by commas."""

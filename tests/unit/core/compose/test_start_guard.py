@@ -76,8 +76,13 @@ def shop() -> PlacedShop:
         ([BLANK, replace(BLANK, is_present=True)], True),
         ([replace(BARE, is_present=True, is_new=True)], False),
         ([replace(BARE, is_present=True, is_new=True), DISK], True),
+        ([BARE, DISK, replace(BARE, is_present=True)], False),
+        ([BARE, DISK, BLANK, replace(BARE, is_present=True)], False),
     ],
-    ids=["intact", "bare", "blank", "gone", "late", "emptied", "restored", "filled at boot", "filled, then mounted"],
+    ids=[
+        *("intact", "bare", "blank", "gone", "late", "emptied", "restored", "filled at boot", "filled, then mounted"),
+        *("filled at an earlier boot", "the same after a blank disk"),
+    ],
 )
 def test_a_container_starts_only_with_its_files(shop: PlacedShop, sightings: list[Sighting], starts: bool) -> None:
     for sighting in sightings:
