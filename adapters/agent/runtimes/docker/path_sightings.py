@@ -17,6 +17,8 @@ RUNTIME_SUFFIXES = (".pid", ".lock")
 """A service deletes such files when it stops, as it does its sockets. At a shutdown, the agent cannot see that."""
 RAM_DISKS = (0x01021994, 0x858458F6)
 """The magic numbers of tmpfs and ramfs, which begin a `struct statfs`. Source: statfs(2)."""
+ANY_DIRECTORY = "*"
+"""Stands for one that Docker may have created, and that was covered before the agent could see it."""
 AT_FDCWD, STATX_BTIME, BTIME_OFFSET, STRUCT_SIZE = -100, 0x800, 80, 256
 """Source: statx(2), which Python has only since 3.15."""
 _libc = ctypes.CDLL(None)
@@ -52,7 +54,7 @@ def is_covered(path: str, mounted: str, former: str) -> bool:
     """Return whether a container still has the `former` directory of a path, which another file system now covers."""
     try:
         status = os.stat(mounted)
-        return _identity(mounted, status) == former and status.st_dev != os.stat(path).st_dev
+        return former in (ANY_DIRECTORY, _identity(mounted, status)) and status.st_dev != os.stat(path).st_dev
     except (OSError, ValueError):
         # The container has exited.
         return False

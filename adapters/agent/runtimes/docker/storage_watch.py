@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from adapters.agent.runtimes.docker.disk_reads import DiskReads
-from adapters.agent.runtimes.docker.path_sightings import sighting_of
+from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY, sighting_of
 from adapters.shared.docker.container import DockerContainer
 from adapters.shared.docker.storage import GENERATED_NAME
 from core.compose.claimed_storage import is_path, source_of
@@ -31,6 +31,8 @@ class _Emptiness:
     """Empty if the path did not exist."""
     is_unwatched: bool
     """Docker was not connected. It starts containers before it responds."""
+    was_absent: bool = False
+    """The path did not exist, and `directory` is the first that it has been since."""
 
 
 class StorageWatch:
@@ -106,8 +108,12 @@ class StorageWatch:
 
     def former_directory(self, path: str) -> str:
         """Return the empty directory that a path was, if it has since become another one with files."""
-        former = self._emptiness[path].directory if self.has_files(path) and path in self._emptiness else ""
-        return former if former and former != self._paths[path].directory else ""
+        emptiness = self._emptiness.get(path)
+        if emptiness is None or not self.has_files(path):
+            return ""
+        if emptiness.directory != self._paths[path].directory:
+            return emptiness.directory
+        return ANY_DIRECTORY if emptiness.was_absent else ""
 
     async def read_paths(self, paths: Iterable[str]) -> None:
         """Read some paths again, within a bounded time."""
@@ -121,7 +127,8 @@ class StorageWatch:
             self._emptiness[path] = _Emptiness(sighting.directory, is_unwatched=not self.has_volumes)
         elif emptiness is not None and emptiness.is_unwatched:
             # Docker creates a directory that does not exist.
-            self._emptiness[path] = replace(emptiness, directory=emptiness.directory or sighting.directory)
+            if not emptiness.directory:
+                self._emptiness[path] = replace(emptiness, directory=sighting.directory, was_absent=True)
             sighting = replace(sighting, is_new=emptiness.directory in ("", sighting.directory))
         self._paths[path] = sighting
 

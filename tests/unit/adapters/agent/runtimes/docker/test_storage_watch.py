@@ -90,6 +90,13 @@ def test_files_that_appear_while_docker_is_not_watched_may_be_a_containers(
     assert (watch.sightings(["/d"])[0].is_new, watch.former_directory("/d")) == (False, empty or "bare")
 
 
+def test_a_disk_may_cover_a_directory_that_docker_has_created_unseen() -> None:
+    watch = StorageWatch()
+    watch.path_seen(Sighting("/d", False))
+    watch.path_seen(Sighting("/d", True, directory="disk"))
+    assert watch.former_directory("/d") == storage_watch.ANY_DIRECTORY
+
+
 def test_a_pruned_volume_was_removed_on_purpose() -> None:
     watch = StorageWatch()
     watch.listed(["kept", "pruned"])
