@@ -172,8 +172,10 @@ class StartGuard(Component):
         return f"{refusal_reason(refusal)}; {refusal_advice(refusal)}"
 
     def _own_claim(self, container: Description) -> DataClaim | None:
-        claim_id = container.project, container.service, self._context.me
-        return next((claim for claim in self._claims.of(container.project) if claim.id == claim_id), None)
+        claims, record = self._claims.of(container.project), self._claims.records.get(container.project)
+        service = start_rule.judged_as(container, record, claims) if record else container.service
+        claim_id = container.project, service, self._context.me
+        return next((claim for claim in claims if claim.id == claim_id), None)
 
     def _sidecars_of(self, ident: str) -> tuple[str, ...]:
         """Return the containers that have failed to start because they share the network of a refused one."""

@@ -7,7 +7,7 @@ not known for harmless. `core.compose.start_guard` applies it.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto
 
 from core.compose.claim_facts import hosts_of, named_in
@@ -77,7 +77,8 @@ class Judgement:
 
 def judge(start: Start, record: ProjectRecord, claims: Sequence[DataClaim], me: PeerName) -> Judgement:
     """Judge a container, given this host's placement and the newest claims of its project."""
-    service = start.container.service
+    service = judged_as(start.container, record, claims)
+    start = replace(start, container=replace(start.container, service=service))
     own = next((claim for claim in claims if (claim.service, claim.peer) == (service, me)), None)
     others = successors(own, claims) if own else _other_holders(service, record, claims)
     placed, holder = _placed(start, record), _holder(own, others, claims)
@@ -88,6 +89,15 @@ def judge(start: Start, record: ProjectRecord, claims: Sequence[DataClaim], me: 
         return Judgement(verdict, tuple(claim.host for claim in others) or hosts_of(service, record))
     lacking = _lacking(start, own) if own and not own.is_ended else ()
     return Judgement(Verdict.NO_STORAGE, lacking) if lacking else Judgement()
+
+
+def judged_as(container: Description, record: ProjectRecord, claims: Sequence[DataClaim]) -> str:
+    """Return a container's service. One that nothing knows, as after a rename, counts as that whose data it mounts."""
+    service = container.service
+    if hosts_of(service, record) or any(claim.service == service for claim in claims):
+        return service
+    related = (claim for claim in standing(claims) if claim.shares_a_host(named_in(record)))
+    return next((it.service for it in related if any(name in it.storage for name in container.storage)), service)
 
 
 def successors(claim: DataClaim, claims: Sequence[DataClaim]) -> list[DataClaim]:

@@ -49,7 +49,7 @@ class StorageUse:
         """End a container's previous run, which Docker may never describe as stopped."""
         ident, container = event.container, self._tracker.containers.get(event.container)
         if container and container.description and container.description.service:
-            self._running[ident] = container.description.project, container.description.service
+            self._running[ident] = self._service_of(container.description)
             self._starting[ident] = container.description
         for containers in self._with_storage.values():
             if ident in containers:
@@ -68,7 +68,7 @@ class StorageUse:
             has_changed |= self._starting.pop(ident, None) is not None
             is_described = description is not None and description.state != UNKNOWN
             if description and is_described and description.service and description.state != STOPPED:
-                self._running[ident] = description.project, description.service
+                self._running[ident] = self._service_of(description)
             if is_described or container is None:
                 has_changed |= self._undescribed.pop(ident, None) is not None
             has_changed |= self._running.get(ident) != before
@@ -106,6 +106,12 @@ class StorageUse:
     def containers_of(self, claim: DataClaim) -> list[str]:
         """Return the running containers of a claim's service."""
         return [ident for ident, service in self._running.items() if service == (claim.project, claim.service)]
+
+    def _service_of(self, container: Description) -> Service:
+        """A service without a claim, as after a rename, counts as that whose storage it mounts."""
+        own = container.project, container.service
+        sharing = (it for it, storage in self._claimed.items() if any(name in storage for name in container.storage))
+        return own if own in self._claimed else next((it for it in sharing if it[0] == container.project), own)
 
     def _in_use(self) -> tuple[str, ...]:
         """Return the storage of all running services. Several may share a directory, such as a queue of files."""

@@ -39,6 +39,7 @@ def see(host: ConnectedHost, sighting: Sighting, words: str = PLACEMENT, **claim
 
 def request(host: ConnectedHost, service: str = "db", **fields: Any) -> str:
     """Ask as the plugin does about a new container, which Docker then describes as stopped."""
+    fields = {"storage": ("/jobs",), **fields} if service == "queue" else fields
     container = Description("c" * 64, f"shop-{service}-1", STOPPED, project="shop", service=service, **(DB | fields))
     host.happens(StartRequested(container))
     answer = host.replica.starts.answer_for(container.id)
@@ -127,6 +128,16 @@ def test_only_a_service_with_data_must_be_placed(shop: PlacedShop, service: str,
 def test_a_new_service_starts_on_the_only_host_that_can_get_it(shop: PlacedShop, words: tuple, starts: bool) -> None:
     shop.vps.happens(ProjectsDeclared((replace(declaration("vps", applied_ms=APPLIED_MS), words=words),)))
     assert (request(shop.vps, "queue") == "") == starts
+
+
+@pytest.mark.parametrize(("sighting", "starts"), [(DISK, True), (BLANK, False)])
+def test_a_renamed_service_is_judged_by_the_data_that_it_mounts(
+    shop: PlacedShop, sighting: Sighting, starts: bool
+) -> None:
+    shop.vps.happens(ProjectsDeclared((replace(declaration("vps"), words=("home=db", "vps")),)))
+    see(shop.home, sighting)
+    assert (request(shop.home, "postgres") == "") == starts
+    assert "has its data on home" in request(shop.vps, "postgres")
 
 
 def test_a_refused_container_stays_refused_when_the_file_is_written_again(shop: PlacedShop) -> None:
