@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from core.compose import claimed_storage
+from core.compose import claimed_storage, start_rule
 from core.compose.claim_copies import KEPT_MAX, is_needed, is_spare
 from core.compose.claim_facts import (
     Held,
@@ -125,7 +125,8 @@ class ClaimUpkeep:
         for claim in (claim for claims in own.values() for claim in claims):
             if claim.host in claim.placed_on and claim.project in self.records:
                 placed.append(claim)
-            elif is_needed(claim, held.get(claim.project, ())):
+            # The claim of a container that still runs keeps its name out of DNS.
+            elif is_needed(claim, held.get(claim.project, ())) or self.storage.containers_of(claim):
                 kept.append(claim)
         for copy in (claim for claim in published.values() if claim.peer != context.me):
             of_project = held[copy.project]
@@ -162,6 +163,8 @@ class ClaimUpkeep:
         known = newest(it.claim for it in held)
         before = {claim.service: claim for claim in known if claim.peer == context.me}
         implied = {claim.service: claim for claim in implied_claims(context.me, project, record)} if record else {}
+        if record is not None:
+            before |= {claim.service: claim for claim in self._unplaced(project, record, known)}
         for service in dict.fromkeys((*implied, *before)):
             previous = before.get(service)
             if service in implied:
@@ -172,6 +175,20 @@ class ClaimUpkeep:
                 claim = self._without_file(before[service], published)
             if claim is not None:
                 yield self._revised(self.storage.observed(claim), previous)
+
+    def _unplaced(self, project: str, record: ProjectRecord, known: Sequence[DataClaim]) -> Iterator[DataClaim]:
+        """Yield a first claim for each new service with data that plain Compose may start here, and has."""
+        for container in self.storage.running_with_data(project):
+            service = start_rule.judged_as(container, record, known)
+            if start_rule.is_new_here(service, record) and all(claim.service != service for claim in known):
+                yield DataClaim(
+                    record.host,
+                    project=project,
+                    service=service,
+                    peer=self._context.me,
+                    has_data=True,
+                    storage=container.storage,
+                )
 
     def _placed_here(
         self, implied: DataClaim, previous: DataClaim | None, known: Sequence[DataClaim]

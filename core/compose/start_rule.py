@@ -100,6 +100,11 @@ def judged_as(container: Description, record: ProjectRecord, claims: Sequence[Da
     return next((it.service for it in related if any(name in it.storage for name in container.storage)), service)
 
 
+def is_new_here(service: str, record: ProjectRecord) -> bool:
+    """Return whether a placement lacks a service, and only this host can get it."""
+    return not hosts_of(service, record) and _hosts_of_new_services(record) == (record.host,)
+
+
 def successors(claim: DataClaim, claims: Sequence[DataClaim]) -> list[DataClaim]:
     """Return the standing claims of the hosts that have taken a service from another, perhaps under a new name."""
     if claim.is_ended or not is_replaced(claim, claims):
@@ -118,10 +123,8 @@ def _excludes(claim: DataClaim, host: str, named: Sequence[str]) -> bool:
 
 
 def _placed(start: Start, record: ProjectRecord) -> Placed:
-    hosts = hosts_of(start.container.service, record)
-    if record.host in hosts:
-        return Placed.HERE
-    if not hosts and _hosts_of_new_services(record) == (record.host,):
+    service = start.container.service
+    if record.host in hosts_of(service, record) or is_new_here(service, record):
         return Placed.HERE
     is_older = start.container.created_ms < record.applied_ms
     return Placed.FORMERLY if is_older and not start.was_refused else Placed.ELSEWHERE

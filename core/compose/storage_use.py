@@ -107,6 +107,11 @@ class StorageUse:
         """Return the running containers of a claim's service."""
         return [ident for ident, service in self._running.items() if service == (claim.project, claim.service)]
 
+    def running_with_data(self, project: str) -> list[Description]:
+        """Return a project's running containers that mount data."""
+        containers = (self._tracker.containers.get(ident) for ident, it in self._running.items() if it[0] == project)
+        return [it.description for it in containers if it and it.description and it.description.storage]
+
     def _service_of(self, container: Description) -> Service:
         """A service without a claim, as after a rename, counts as that whose storage it mounts."""
         own = container.project, container.service

@@ -140,6 +140,16 @@ def test_a_renamed_service_is_judged_by_the_data_that_it_mounts(
     assert "has its data on home" in request(shop.vps, "postgres")
 
 
+def test_a_new_service_that_plain_compose_has_started_needs_its_disk_too(shop: PlacedShop) -> None:
+    file = replace(declaration("vps", applied_ms=APPLIED_MS), words=("home=db", "vps"))
+    shop.vps.happens(ProjectsDeclared((file,), ()))
+    queue = shop.start(shop.vps, "queue", **(DB | {"storage": ("/jobs",)}))
+    shop.vps.happens(ProjectsDeclared((file,), (replace(DISK, source="/jobs"),)))
+    queue.stop()
+    shop.vps.happens(ProjectsDeclared((file,), (replace(BARE, source="/jobs"),)))
+    assert "which was in /jobs" in request(shop.vps, "queue")
+
+
 def test_a_refused_container_stays_refused_when_the_file_is_written_again(shop: PlacedShop) -> None:
     assert request(shop.vps, "queue")
     shop.declare(shop.vps, applied_ms=2 * APPLIED_MS)
