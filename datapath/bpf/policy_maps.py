@@ -32,6 +32,7 @@ from core.kernel.policy_objects import (
 )
 from core.ordered_set import OrderedSet
 from datapath.bpf import syscall
+from datapath.bpf.subnet_structs import IPV4_PREFIX, PREFIX, pack_prefix, unpack_prefix
 
 NAMES = ("home", "doors", "tags", "forwarders", "owners", "classes", "blocks", "rules", "refusals")
 """The maps that network policy uses; `home` holds the epoch."""
@@ -41,7 +42,6 @@ KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")
 """`struct policy_sets`: the ifindex, the ingress and egress policy sets, and the tag."""
 DOOR_SIZE = SIDE.size + 2 * ADDRESS_SIZE
-PREFIX = struct.Struct("<I16s")
 RULE = struct.Struct("<IIIBxH")
 """`struct rule_key`; the port, its last field, is in network byte order."""
 REFUSAL, REFUSED = struct.Struct("<16s16sIHBB"), struct.Struct("<QQ")
@@ -54,8 +54,6 @@ TAGS_MAX = 0x7000
 """Tags range from 1 to `TAGS_MAX - 1`."""
 PROTOCOL_BITS, PORT_AT_BITS = 64, 80
 """The bit offsets of the protocol and the port in a rule's key."""
-IPV4_PREFIX = bytes(10) + b"\xff\xff"
-IPV4_BITS = 96
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +152,7 @@ class PolicyMaps:
         for key, value in self._items(BRIDGE_CLASSES, ADDRESS_SIZE, KEY.size):
             yield BridgeClass(unpacked_address(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("blocks", PREFIX.size, KEY.size):
-            yield BlockClass(_cidr(key), ClassId(KEY.unpack(value)[0]))
+            yield BlockClass(unpack_prefix(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("rules", RULE.size, KEY.size):
             bits, set_id, class_id, protocol, port = RULE.unpack(key)
             port_bits = max(bits - PORT_AT_BITS, 0)
@@ -254,9 +252,7 @@ def _element(entry: PolicyEntry) -> tuple[str, bytes, bytes]:
         case BridgeClass(address, class_id):
             return BRIDGE_CLASSES, packed_address(address), KEY.pack(class_id)
         case BlockClass(cidr, class_id):
-            network = ipaddress.ip_network(cidr)
-            bits = network.prefixlen + (IPV4_BITS if network.version == 4 else 0)
-            return "blocks", PREFIX.pack(bits, packed_address(str(network.network_address))), KEY.pack(class_id)
+            return "blocks", pack_prefix(cidr), KEY.pack(class_id)
         case PolicyRule():
             bits = PROTOCOL_BITS if entry.protocol == ANY_PROTOCOL else PORT_AT_BITS + entry.port_bits
             port = int.from_bytes(entry.port.to_bytes(2, "big"), "little")
@@ -282,8 +278,3 @@ def unpacked_address(packed: bytes) -> str:
     if packed.startswith(IPV4_PREFIX):
         return str(ipaddress.IPv4Address(packed[12:]))
     return str(ipaddress.IPv6Address(packed))
-
-
-def _cidr(key: bytes) -> str:
-    bits, address = PREFIX.unpack(key)
-    return f"{unpacked_address(address)}/{bits - IPV4_BITS if address.startswith(IPV4_PREFIX) else bits}"
