@@ -1,7 +1,8 @@
 """Writes the nftables table of a return path, in the calling thread's namespace; see `datapath.firewall.return_path`.
 
-There is one table for each address of the container and exporting host. It has the rules for UDP even if only TCP is
-exported, unless the kernel refuses them. Rewriting it keeps its set of clients, so an upgrade stops no stream.
+There is one table for each address of the container and exporting host. It gets the rules for UDP only when a UDP port
+is exported, because their two hooks cost every packet time. Rewriting it keeps its set of clients, so an upgrade stops
+no stream.
 """
 
 from __future__ import annotations
@@ -21,8 +22,6 @@ CLIENTS_MAX, CLIENT_TIMEOUT_S = 262_144, 180
 NAME = re.compile(r"weave-return-(?P<address>[0-9.]+)-[0-9a-f]{12}")
 REVISION = 2
 """A part of each rule's comment. Raise it with each change of the rules, or running containers keep the old ones."""
-REFUSALS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOENT)
-"""The errors with which a kernel forbids a rule, or reports that it lacks a feature."""
 UDP_IS_FORBIDDEN = (
     "UDP needs a rule that rewrites packets, which the kernel forbids in a user namespace, as with userns-remap; run "
     "the container with --userns=host, or export the port again with --masquerade"
@@ -52,13 +51,11 @@ def ensure(path: ReturnPath, index: int) -> None:
         return
     _remove_tables_of_former_addresses()
     try:
-        _write(whole)
+        _write(whole if path.udp_port else for_tcp)
     except OSError as error:
         if path.udp_port and error.errno == errno.EPERM:
             raise OSError(errno.EPERM, UDP_IS_FORBIDDEN) from error
-        if path.udp_port or error.errno not in REFUSALS:
-            raise
-        _write(for_tcp)
+        raise
 
 
 def mark_of(path: ReturnPath) -> int:
