@@ -139,7 +139,7 @@ class DockerContainers(AgentPart):
         """Docker starts once the agent is ready, and a database fills a bare mount point within a second."""
         self._declarations = DeclarationWatch(self._report, watcher.storage, self._replica.facts)
         self._control = ContainerControl(docker, self._replica.starts, watcher.begin, self._log)
-        watcher.evidence = StartEvidence(self._declarations, watcher.storage)
+        watcher.evidence = StartEvidence(docker, self._declarations, watcher.storage)
         watcher.why_refused = self._replica.starts.answer_for
         await self._declarations.read_all()
 

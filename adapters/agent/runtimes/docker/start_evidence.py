@@ -11,6 +11,7 @@ from functools import partial
 from adapters.agent.runtimes.docker import path_sightings
 from adapters.agent.runtimes.docker.declaration_files import DeclarationWatch
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
+from adapters.shared.docker.client import Docker
 from adapters.shared.docker.container import DockerContainer, Mount
 from adapters.shared.docker.describer import WORKING_DIR, is_running
 from adapters.shared.docker.storage import Directories
@@ -20,18 +21,19 @@ from core.containers.description import Description
 class StartEvidence:
     """Completes descriptions. The placement and the paths are read again first, so no verdict is based on old ones."""
 
-    def __init__(self, declarations: DeclarationWatch, storage: StorageWatch) -> None:
-        self._declarations, self._storage = declarations, storage
+    def __init__(self, docker: Docker, declarations: DeclarationWatch, storage: StorageWatch) -> None:
+        self._docker, self._declarations, self._storage = docker, declarations, storage
+        self._directory_lock = asyncio.Lock()
         self._paths: dict[str, list[str]] = {}
         """The claimed paths of each container that was not yet seen to be removed, by its ID."""
 
     async def completed(self, description: Description, container: DockerContainer, directory: str) -> Description:
-        """Return a description with its storage, given Docker's data directory."""
+        """Return a description with its storage. Docker is asked for its data `directory` if that is empty."""
         paths = self._declarations.paths_of(description.project, description.service)
         if paths is None:
             return description
         self._paths[container.id] = paths
-        directories = Directories(container.labels.get(WORKING_DIR, "/"), directory)
+        directories = Directories(container.labels.get(WORKING_DIR, "/"), directory or await self._directory())
         mounts = [mount for mount in container.mounts if mount.is_writable and mount.kind in ("bind", "volume")]
         await self._storage.read_paths(paths)
         identities = await asyncio.gather(*(self._storage_of(mount, directories) for mount in mounts))
@@ -47,6 +49,11 @@ class StartEvidence:
     async def removed(self, container: str) -> None:
         """Read the paths of a removed container. One that it emptied as it stopped would otherwise count as lost."""
         await self._storage.read_paths(self._paths.pop(container, ()))
+
+    async def _directory(self) -> str:
+        """The client remembers the first response, which is slow."""
+        async with self._directory_lock:
+            return await self._docker.directory()
 
     async def _storage_of(self, mount: Mount, directories: Directories) -> str | None:
         reader = partial(path_sightings.storage_of, mount, directories)

@@ -159,7 +159,7 @@ class ContainerWatcher(EventWatcher):
     ) -> Description:
         if self.evidence is None or not description.service:
             return description
-        return await self.evidence.completed(description, container, directory or await self._docker.directory())
+        return await self.evidence.completed(description, container, directory)
 
     async def _note_pruned_volumes(self, _container: str) -> None:
         """A list that an event has overtaken could lack a volume that exists."""
