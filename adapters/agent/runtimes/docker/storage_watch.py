@@ -8,6 +8,7 @@ container starts or stops, and is polled only while it lacks its files.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -47,6 +48,8 @@ class StorageWatch:
         self.volume_events = 0
         self._volumes: dict[str, None] | None = None
         """None while Docker is not connected."""
+        self._early_events: deque[tuple[str, bool]] = deque(maxlen=REMEMBERED_MAX)
+        """The name of each volume, and whether it exists, from the events that came before the list."""
         self._witnessed: dict[str, bool] = {}
         """The volumes that were created or removed during this connection, with whether that was a first creation."""
         self._anonymous: dict[str, str] = {}
@@ -64,22 +67,17 @@ class StorageWatch:
         """Start over with Docker's volumes; None if Docker does not respond."""
         self._volumes = None if volumes is None else dict.fromkeys(volumes)
         self._witnessed.clear()
+        while self._early_events:
+            self._record_event(*self._early_events.popleft())
         self.on_change()
 
     def volume_changed(self, name: str, *, exists: bool) -> None:
-        """Handle an event. Docker also reports `create` for a volume that exists."""
+        """Handle an event."""
         self.volume_events += 1
-        if self._volumes is None or (exists and name in self._volumes):
-            return
-        if exists:
-            self._volumes[name] = None
-        else:
-            self._volumes.pop(name, None)
-        is_first = self._witnessed.pop(name, None) is None
-        self._witnessed[name] = exists and is_first
-        if len(self._witnessed) > REMEMBERED_MAX:
-            del self._witnessed[next(iter(self._witnessed))]
-        self.on_change()
+        if self._volumes is None:
+            self._early_events.append((name, exists))
+        elif self._record_event(name, exists):
+            self.on_change()
 
     def inspected(self, container: DockerContainer) -> None:
         """Learn the anonymous volumes of a Compose service."""
@@ -136,6 +134,20 @@ class StorageWatch:
         """Return the state of those sources of which it is known."""
         known = (self._paths.get(source) if is_path(source) else self._volume(source) for source in sources)
         return tuple(filter(None, known))
+
+    def _record_event(self, name: str, exists: bool) -> bool:
+        """Return whether anything has changed. Docker also reports `create` for a volume that exists."""
+        if self._volumes is None or (exists and name in self._volumes):
+            return False
+        if exists:
+            self._volumes[name] = None
+        else:
+            self._volumes.pop(name, None)
+        is_first = self._witnessed.pop(name, None) is None
+        self._witnessed[name] = exists and is_first
+        if len(self._witnessed) > REMEMBERED_MAX:
+            del self._witnessed[next(iter(self._witnessed))]
+        return True
 
     async def _read_path(self, path: str) -> None:
         if sighting := await self.disks.read(path, partial(sighting_of, path)):

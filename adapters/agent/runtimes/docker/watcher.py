@@ -41,7 +41,7 @@ SIGNAL_MAX = 64
 SUMMARY_S = 5.0
 """How long a request to Docker may delay a container's start."""
 VOLUMES_S = 20.0
-"""How long the list of volumes may delay the events. Docker waits 15 s for a volume plugin that is down."""
+"""How long the list of volumes may take. Docker waits 15 s for a volume plugin that is down."""
 Report = Callable[[Event], None]
 
 
@@ -92,7 +92,7 @@ class ContainerWatcher(EventWatcher):
         self._report(ContainersListed(containers))
         for container in containers:
             self.begin(self._inspect, container)
-        await self._list_volumes()
+        self.begin(self._list_volumes)
 
     def on_event(self, event: DockerEvent) -> None:
         """Inspect the container that an event concerns."""
@@ -170,8 +170,8 @@ class ContainerWatcher(EventWatcher):
         else:
             self.begin(self._note_pruned_volumes)
 
-    async def _list_volumes(self) -> None:
-        """Docker asks each volume plugin, and one that hangs must not stop the watch of containers."""
+    async def _list_volumes(self, _container: str) -> None:
+        """Docker asks each volume plugin, and one that is down must not delay the events."""
         try:
             async with asyncio.timeout(VOLUMES_S):
                 self.storage.listed(await self._docker.volumes())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from adapters.shared.docker.client import DockerEvent, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.describer import Describer
 from adapters.shared.docker.networks import Join
+from core.containers.description import Sighting
 from core.events import (
     ContainerInspected,
     ContainerMissing,
@@ -186,5 +188,44 @@ def test_endpoints_of_a_running_container_count_as_connected() -> None:
         host.watcher.on_connected = connected.append
         await host.after("start")
         assert connected == ["endpoint-e1"]
+
+    run(test)
+
+
+class HostWithSlowVolumes(Host):
+    """A daemon that waits for a dead plugin before it lists its volumes."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.responds, self.names = asyncio.Event(), ["kept"]
+
+    async def volumes(self) -> tuple[str, ...]:
+        await self.responds.wait()
+        return tuple(self.names)
+
+
+def test_events_do_not_wait_for_the_volumes_and_a_removal_meanwhile_is_no_loss() -> None:
+    async def test() -> None:
+        host, seen = HostWithSlowVolumes(), []
+        storage = host.watcher.storage
+        storage.on_change = lambda: seen.extend(storage.sightings(["removed"]))
+        await host.watcher.look()
+        host.watcher.on_event(DockerEvent("volume", "destroy", "removed", {}))
+        host.responds.set()
+        await host.watcher.settle()
+        assert seen == [Sighting("removed", False, is_witnessed=True)]
+
+    run(test)
+
+
+def test_volumes_are_listed_again_after_a_prune() -> None:
+    async def test() -> None:
+        host = HostWithSlowVolumes()
+        host.responds.set()
+        await host.watcher.look()
+        await host.watcher.settle()
+        host.names.clear()
+        await host.after("prune", "volume")
+        assert host.watcher.storage.sightings(["kept"]) == (Sighting("kept", False, is_witnessed=True),)
 
     run(test)
