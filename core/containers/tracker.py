@@ -215,11 +215,11 @@ class Tracker(Component):
             if self._awaited:
                 self._context.timer(LIST_TIMER, DESCRIBED_MS)
 
-    def docker_lost(self, _event: DockerLost) -> None:
+    def docker_lost(self, event: DockerLost) -> None:
         """Begin the wait for Docker."""
         if not self._is_docker_lost:
             self._is_docker_lost = True
-            self._context.timer(DOCKER_TIMER, DOCKER_DOWN_MS)
+            self._context.timer(DOCKER_TIMER, max(0, DOCKER_DOWN_MS - event.silent_ms))
 
     def revisit_projects(self, projects: Collection[str]) -> None:
         """Count the containers of some Compose projects as changed."""

@@ -212,6 +212,14 @@ class Docker:
 
     # The daemon itself.
 
+    async def ping(self) -> None:
+        """Send the cheapest request that the daemon answers."""
+        await self._check_running()
+        try:
+            await self._versioned("/")
+        except OSError as error:
+            raise self._unreachable(error) from error
+
     async def info(self) -> Mapping[str, Any]:
         """Return the daemon's system information (`docker info`); this may be slow."""
         return await self._object("/info")

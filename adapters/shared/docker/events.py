@@ -37,6 +37,8 @@ class EventWatcher:
     KINDS: tuple[str, ...] = ("container",)
     """The event types to watch, as in `docker events --filter type=…`."""
     ACTIONS: tuple[str, ...] = ()
+    QUIET_S: float | None = None
+    """How long the stream may be silent before `check_daemon` is called. A daemon that hangs keeps it open."""
 
     def __init__(self, docker: Docker, log: WriteLog) -> None:
         self._docker = docker
@@ -54,6 +56,10 @@ class EventWatcher:
 
     def on_event(self, event: DockerEvent) -> None:
         """Schedule the jobs that an event may require."""
+        raise NotImplementedError
+
+    async def check_daemon(self) -> None:
+        """Find out whether a quiet daemon still responds. Raises: RequestError."""
         raise NotImplementedError
 
     def on_docker_down(self) -> None:
@@ -88,6 +94,8 @@ class EventWatcher:
             self._is_down, self.is_connected = False, True
             daemon.close()
             while True:
+                while not (await asyncio.wait([reading], timeout=self.QUIET_S))[0]:
+                    await self.check_daemon()
                 self.on_event(await reading)
                 reading = asyncio.ensure_future(anext(events))
         except (RequestError, StopAsyncIteration) as error:

@@ -42,6 +42,8 @@ SUMMARY_S = 5.0
 """How long a request to Docker may delay a container's start."""
 VOLUMES_S = 20.0
 """How long the list of volumes may take. Docker waits 15 s for a volume plugin that is down."""
+PING_S = 15.0
+"""How long a daemon may take to answer a ping. With `QUIET_S`, that stays below `DOCKER_DOWN_MS`."""
 Report = Callable[[Event], None]
 
 
@@ -49,6 +51,7 @@ class ContainerWatcher(EventWatcher):
     """Watches the containers of one daemon."""
 
     KINDS = ("container", "network", "volume")
+    QUIET_S = 10.0
     ACTIONS = (
         *("create", "start", "kill", "die", "stop", "destroy", "rename", "pause", "unpause", "health_status"),
         *("connect", "disconnect", "prune"),
@@ -118,12 +121,19 @@ class ContainerWatcher(EventWatcher):
                 self._starting.discard(container)
             self.begin(self._inspect, container)
 
+    async def check_daemon(self) -> None:
+        """Report a daemon that hangs. Raises: DockerError."""
+        try:
+            async with asyncio.timeout(PING_S):
+                await self._docker.ping()
+        except TimeoutError as error:
+            self._report_loss(DockerLost(silent_ms=round(1000 * (self.QUIET_S + PING_S))))
+            raise DockerError(0, f"no response within {PING_S:g} s") from error
+
     def on_docker_down(self) -> None:
-        """Report the first failure in a row."""
+        """Report the failure."""
         self.storage.listed(None)
-        if not self._is_loss_reported:
-            self._is_loss_reported = True
-            self._report(DockerLost())
+        self._report_loss(DockerLost())
 
     def problems(self) -> list[ReportedProblem]:
         """Return what is wrong with Docker's files, and with the addresses and ports of its containers."""
@@ -153,6 +163,12 @@ class ContainerWatcher(EventWatcher):
             # The start may have ended already, and then no further event follows.
             self.begin(self._inspect, join.container)
         return why
+
+    def _report_loss(self, event: DockerLost) -> None:
+        """Report only the first failure in a row."""
+        if not self._is_loss_reported:
+            self._is_loss_reported = True
+            self._report(event)
 
     async def _completed(
         self, description: Description, container: DockerContainer, directory: str = ""

@@ -272,6 +272,13 @@ def test_a_daemon_that_stays_down_is_the_first_cause(shop: PlacedShop, has_live_
     assert "docker-down" not in shop.problems()
 
 
+def test_the_time_for_which_a_daemon_has_hung_counts(shop: PlacedShop) -> None:
+    shop.whole()
+    shop.home.happens(DockerLost(silent_ms=25_000))
+    shop.wait(5)
+    assert "docker-down" in shop.problems(shop.home)
+
+
 def test_a_host_without_containers_needs_no_docker(shop: PlacedShop) -> None:
     shop.home.happens(DockerLost())
     shop.wait(35)

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import AsyncIterator
 from pathlib import Path
 
+import pytest
+
+from adapters.agent.runtimes.docker import watcher
 from adapters.agent.runtimes.docker.gateway_rules import GatewayRules
 from adapters.agent.runtimes.docker.watcher import ContainerWatcher
 from adapters.shared.docker.client import DockerEvent, Missing
@@ -19,6 +23,7 @@ from core.events import (
     ContainerSignalled,
     ContainersListed,
     ContainerStarted,
+    DockerLost,
     Event,
 )
 from tests.unit.adapters.agent.loop_harness import run
@@ -228,4 +233,33 @@ def test_volumes_are_listed_again_after_a_prune() -> None:
         await host.after("prune", "volume")
         assert host.watcher.storage.sightings(["kept"]) == (Sighting("kept", False, is_witnessed=True),)
 
+    run(test)
+
+
+class HangingHost(Host):
+    """A daemon that answers two pings, and keeps its event stream open."""
+
+    address, pings = "tcp://127.0.0.1:2375", 0
+
+    async def events(self, *_filters: object) -> AsyncIterator[DockerEvent]:
+        yield await asyncio.Future()
+
+    async def ping(self) -> None:
+        self.pings += 1
+        if self.pings > 2:
+            await asyncio.Future()
+
+
+def test_a_daemon_that_hangs_is_lost_since_its_last_response(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def test() -> None:
+        host = HangingHost()
+        running = asyncio.ensure_future(host.watcher.run())
+        while not (losses := [event for event in host.reports if isinstance(event, DockerLost)]):
+            await asyncio.sleep(0)
+        running.cancel()
+        await asyncio.wait([running])
+        assert (losses, host.pings) == ([DockerLost(silent_ms=30)], 3)
+
+    monkeypatch.setattr(ContainerWatcher, "QUIET_S", 0.01)
+    monkeypatch.setattr(watcher, "PING_S", 0.02)
     run(test)
