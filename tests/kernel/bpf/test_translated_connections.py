@@ -155,7 +155,8 @@ def test_fragmented_replies_and_icmp_errors_return_through_dnat(world: World) ->
         chain = f"type nat hook prerouting priority -110; {rule}"
         load(world.a, f"table {family} closed {{ chain pre {{ {chain}; }}; }}", "nft", "-f", "-")
         with (
-            world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT, "udp") as sock,
+            # Its conntrack entry outlasts this test, so the flow must not go to the port that later tests query.
+            world.open(namespace, SERVICES[endpoint].address, SERVICE_PORT + 1, "udp") as sock,
             pytest.raises(ConnectionRefusedError),
         ):
             exchange(sock)
