@@ -197,9 +197,10 @@ def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Stor
     else:
         row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
     state = row[list(State).index(storage.state)]
-    if sighting.directory and (storage.earlier or state in (MISSING, LOST)):
-        others = [directory for directory in storage.earlier if directory != sighting.directory]
-        storage = replace(storage, earlier=(*others, sighting.directory)[-EARLIER_MAX:])
+    if storage.earlier or sighting.covers or state in (MISSING, LOST):
+        seen = [directory for directory in (sighting.covers, sighting.directory) if directory]
+        others = [directory for directory in storage.earlier if directory not in seen]
+        storage = replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
     storage = replace(storage, state=state)
     return replace(storage, inode=sighting.inode, directory=sighting.directory) if state is USED else storage
 

@@ -50,14 +50,16 @@ def storage_of(mount: Mount, directories: Directories) -> str:
     return path.path if is_data(path, directories, is_writable=mount.is_writable) else ""
 
 
-def is_covered(path: str, mounted: str, former: str) -> bool:
-    """Return whether a container still has the `former` directory of a path, which another file system now covers."""
+def covered_directory(path: str, mounted: str, former: str) -> str:
+    """Return the `former` directory of a path, if a container still has it, and another file system now covers it."""
     try:
         status = os.stat(mounted)
-        return former in (ANY_DIRECTORY, _identity(mounted, status)) and status.st_dev != os.stat(path).st_dev
+        directory = _identity(mounted, status)
+        is_covered = former in (ANY_DIRECTORY, directory) and status.st_dev != os.stat(path).st_dev
     except (OSError, ValueError):
         # The container has exited.
-        return False
+        return ""
+    return directory if is_covered else ""
 
 
 def _has_lasting_files(directory: str) -> bool:

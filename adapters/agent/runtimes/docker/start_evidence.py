@@ -64,7 +64,10 @@ class StartEvidence:
         if not former or not is_running(container):
             return False
         mounted = f"/proc/{container.state.pid}/root{mount.destination}"
-        return bool(await self._storage.disks.read(path, partial(path_sightings.is_covered, path, mounted, former)))
+        reader = partial(path_sightings.covered_directory, path, mounted, former)
+        if directory := await self._storage.disks.read(path, reader):
+            self._storage.covers(path, directory)
+        return bool(directory)
 
 
 def _created_ms(container: DockerContainer) -> int:

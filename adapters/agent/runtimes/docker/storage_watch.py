@@ -113,6 +113,12 @@ class StorageWatch:
             return emptiness.directory
         return ANY_DIRECTORY if emptiness.was_absent else ""
 
+    def covers(self, path: str, directory: str) -> None:
+        """Report the directory under a path's disk, which only a container that was started before can still show."""
+        if path in self._paths:
+            self._paths[path] = replace(self._paths[path], covers=directory)
+            self.on_change()
+
     async def read_paths(self, paths: Iterable[str]) -> None:
         """Read some paths again, within a bounded time."""
         await asyncio.gather(*map(self._read_path, paths))

@@ -79,10 +79,11 @@ def shop() -> PlacedShop:
         ([replace(BARE, is_present=True, is_new=True), DISK], True),
         ([BARE, DISK, replace(BARE, is_present=True)], False),
         ([BARE, DISK, BLANK, replace(BARE, is_present=True)], False),
+        ([replace(DISK, covers=BARE.directory), DISK, replace(BARE, is_present=True)], False),
     ],
     ids=[
         *("intact", "bare", "blank", "gone", "late", "emptied", "restored", "filled at boot", "filled, then mounted"),
-        *("filled at an earlier boot", "the same after a blank disk"),
+        *("filled at an earlier boot", "the same after a blank disk", "filled under a late disk"),
     ],
 )
 def test_a_container_starts_only_with_its_files(shop: PlacedShop, sightings: list[Sighting], starts: bool) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY, is_covered, sighting_of, storage_of
+from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY, covered_directory, sighting_of, storage_of
 from adapters.shared.docker.container import Mount
 from adapters.shared.docker.storage import Directories
 from core.containers.description import Sighting
@@ -52,12 +52,12 @@ def test_a_ram_disk_is_recognised() -> None:
 
 def test_only_another_file_system_covers_a_directory(tmp_path: Path) -> None:
     mounted, former = str(tmp_path), sighting_of(str(tmp_path)).directory
-    assert is_covered("/proc", mounted, former)
-    assert is_covered("/proc", mounted, ANY_DIRECTORY)
-    assert not is_covered(mounted, mounted, ANY_DIRECTORY)
-    assert not is_covered("/proc", mounted, "another")
-    assert not is_covered(str(tmp_path.parent), mounted, former)
-    assert not is_covered("/proc", f"{mounted}/exited", former)
+    assert covered_directory("/proc", mounted, former)
+    assert covered_directory("/proc", mounted, ANY_DIRECTORY) == former
+    assert not covered_directory(mounted, mounted, ANY_DIRECTORY)
+    assert not covered_directory("/proc", mounted, "another")
+    assert not covered_directory(str(tmp_path.parent), mounted, former)
+    assert not covered_directory("/proc", f"{mounted}/exited", former)
 
 
 @pytest.mark.parametrize(
