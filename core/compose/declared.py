@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from core.context import Context
 from core.facts.index import FactIndex
-from core.facts.keys import peer_key, project_key, read_project_key
+from core.facts.keys import peer_key, read_project_key
 from core.facts.types import PeerRecord, ProjectRecord
 from core.types import PeerName
 
@@ -19,11 +18,6 @@ def project_records(facts: FactIndex, hosts: Collection[PeerName]) -> dict[str, 
         if peer in hosts and writer is not None and writer.version == record.version:
             records.setdefault(read_project_key(key), {})[peer] = record
     return records
-
-
-def is_declared(context: Context, project: str) -> bool:
-    """Return whether `weave compose-up` has placed a project on this host."""
-    return bool(project) and context.facts.get(context.me, project_key(project), ProjectRecord) is not None
 
 
 def placed_pairs(record: ProjectRecord) -> list[tuple[str, str]]:
