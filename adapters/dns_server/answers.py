@@ -310,6 +310,21 @@ class Table:
         counts = struct.pack("!3H", len(ranked), not ranked, bool(extra))
         return b"".join((query[:2], (_OK if members else _NXDOMAIN)[query[2]], counts, question, body, extra))
 
+    def with_full_name(self, reply: bytes) -> bytes:
+        """Append the domain to the name in a PTR response, if it is on a named network, such as `web-1.shop_default`.
+
+        Only containers resolve the short name. A host would send it to its LAN's DNS server.
+        """
+        start = HEADER_SIZE + len(question_of(reply))
+        if reply[6:8] != _ONE or reply[start + 2 : start + 6] != PTR:
+            return reply
+        _, _, ttl_s, size = struct.unpack_from("!H4sIH", reply, start)
+        end = start + RECORD_HEAD_SIZE + size
+        name = reply[start + RECORD_HEAD_SIZE : end - 1] + self.domain
+        if name.lower() not in self._full_names or len(name) > 255:
+            return reply
+        return reply[:start] + record(PTR, ttl_s, name) + reply[end:]
+
     def _cache_response(self, query: bytes, question_end: int, node: Node | None, answer: bytes) -> None:
         """Cache a response, if an identical query is likely."""
         name = query[HEADER_SIZE : question_end - 4].lower()

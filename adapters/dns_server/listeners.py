@@ -11,7 +11,7 @@ import select
 import socket
 from collections.abc import Mapping
 
-from core.defaults import DNS_NO_RECURSION_ADDRESS
+from core.defaults import DNS_LOOPBACK_ADDRESS, DNS_NO_RECURSION_ADDRESS
 
 
 class Listeners:
@@ -24,6 +24,8 @@ class Listeners:
         self.by_descriptor: dict[int, socket.socket] = {}
         self.names_only: tuple[socket.socket, ...] = ()
         """The sockets at the non-recursive address, where queries for external names are refused."""
+        self.for_host: tuple[socket.socket, ...] = ()
+        """The sockets for the host's own resolver."""
 
     def by_name(self) -> Mapping[str, socket.socket]:
         """Return all sockets, for the next agent."""
@@ -36,6 +38,7 @@ class Listeners:
         self._by_name = sockets
         self.by_descriptor = {sock.fileno(): sock for sock in sockets.values()}
         self.names_only = tuple(sock for sock in sockets.values() if sock.getsockname()[0] == DNS_NO_RECURSION_ADDRESS)
+        self.for_host = tuple(sock for sock in sockets.values() if sock.getsockname()[0] == DNS_LOOPBACK_ADDRESS)
         if was_reading:
             self.begin()
 

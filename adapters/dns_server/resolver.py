@@ -19,17 +19,25 @@ from adapters.dns_server.wire import (
     HOST_TYPES,
     NOERROR,
     NXDOMAIN,
+    PTR,
     RCODE_MASK,
     REFUSED,
     SERVFAIL,
     failure,
     labels_of,
+    name_bytes,
     name_text,
     question_of,
 )
+from core.defaults import DNS_CHECK_LABEL, DNS_SERVER
+from core.dns.answer_types import LOCAL, Member
 from core.dns.queriers import Querier, packed_address
 from core.dns.resolution import Referral, Resolution, resolve, resolve_for_addresses
 from core.dns.status import Outcome
+
+CHECK_LABEL = first_label(name_bytes(f"{DNS_CHECK_LABEL}."))
+CHECK_ANSWER = (Member(packed_address(DNS_SERVER), 0, LOCAL),)
+"""Its TTL is 0, so that no cache hides a later failure."""
 
 
 class Resolver:
@@ -71,6 +79,19 @@ class Resolver:
         if self.is_partial and _is_nxdomain(reply):
             return self._held.hold(query, client, self.answer_or_refuse)
         return failure(query, REFUSED) if _is_for_others(query, reply) else reply
+
+    def answer_host(self, query: bytes, client: Client) -> bytes | None:
+        """Answer the host's own resolver. It is our upstream server too, so a forwarded query would return here."""
+        reply = self._answer_by_source(query, client)
+        if _is_rejected(reply):
+            return reply
+        if _name_of(query) == CHECK_LABEL + self.table.domain:
+            return self.table.answer_with(query, CHECK_ANSWER, is_tcp=client.is_tcp)
+        if question_of(query)[-4:] == PTR:
+            reply = failure(query, NXDOMAIN) if reply is None else self.table.with_full_name(reply)
+        if self.is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, self.answer_host)
+        return failure(query, REFUSED) if reply is None else reply
 
     def answer_or_relay(self, relay: RelaySockets, query: bytes, client: Client) -> bytes | None:
         """Answer at a container's relay: forward to its own servers what we cannot answer outside our domain."""

@@ -135,8 +135,11 @@ class Worker:
     def _read_listener(self, listener: socket.socket) -> None:
         resolver, is_names_only = self._resolver, listener in self._listeners.names_only
         resolve = resolver.answer_or_refuse if is_names_only else resolver.answer_or_forward
+        is_for_host = listener in self._listeners.for_host
         if listener.type != socket.SOCK_DGRAM:
-            self._clients.accept(listener, resolve)
+            self._clients.accept(listener, resolver.answer_host if is_for_host else resolve)
+        elif is_for_host:
+            self._read_datagrams(listener, lambda _: None, resolver.answer_host)
         elif is_names_only or resolver.is_partial:
             self._read_datagrams(listener, resolver.answer_if_certain, resolve)
         elif resolver.table.members.varying_labels:

@@ -11,6 +11,11 @@ DNS_SERVER_SUBNET = "169.254.53.52/30"
 """Contains both IPv4 addresses."""
 DNS_SERVER_HOST_PORT = 6753
 """The port of the DNS server's sockets at the host's own addresses. Clients see port 53."""
+DNS_LOOPBACK_ADDRESS = "127.0.53.53"
+"""The DNS server's address for the resolver of an exposed host, with `DNS_SERVER_HOST_PORT`. It forwards no query."""
+DNS_CHECK_LABEL = "weavenet-dns-check"
+"""At that address, this name in the domain always resolves to `DNS_SERVER`, so that the host's resolver can be
+tested."""
 DOCKER_DNS_SERVER = "127.0.0.11"
 """The address of Docker's embedded DNS server in a container. The sockets of our DNS relay are bound to it, too."""
 DNS_RELAY_SOURCE = "127.0.0.12"

@@ -117,6 +117,11 @@ def multicast_tools() -> Path:
     return _unpacked("bookworm", "multicast", MULTICAST_TOOLS, with_dependencies=True)
 
 
+def systemd_resolved(suite: str, packages: tuple[str, ...]) -> Path:
+    """Return a root directory with systemd-resolved among its packages. Raises: UnavailableError."""
+    return _unpacked(suite, f"resolved{len(packages)}", packages, with_dependencies=True)
+
+
 def nebula() -> Path:
     """Return the directory with the programs of the mesh VPN Nebula. Raises: UnavailableError."""
     return _unpacked("bookworm", "nebula", ("nebula",), with_dependencies=False) / "usr/bin"

@@ -1,9 +1,10 @@
 """Opens the listening sockets of weavenet's DNS server, and keeps them in sync with the host's addresses.
 
-The DNS server runs as a separate, unprivileged process, so the agent opens the sockets for it. There are two groups:
+The DNS server runs as a separate, unprivileged process, so the agent opens the sockets for it. There are three groups:
 
 - Sockets on fixed addresses in a dedicated network namespace, for containers on the overlay network
   (`datapath/devices/dns_port.py`).
+- Sockets on loopback, for the resolver of an exposed host (`host_resolver.py`).
 - Sockets on the host's own addresses, for all other clients.
 
 The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
@@ -26,10 +27,11 @@ from adapters.shared.dns.sockets import (
     socket_names,
 )
 from adapters.shared.options.dns import ServerOptions
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_PORT, DNS_SERVER_HOST_PORT
+from core.defaults import DNS_LOOPBACK_ADDRESS, DNS_NO_RECURSION_ADDRESS, DNS_PORT, DNS_SERVER_HOST_PORT
 
 T = TypeVar("T")
 Pair = tuple[socket.socket, socket.socket]
+FOR_HOST = (DNS_LOOPBACK_ADDRESS, DNS_SERVER_HOST_PORT)
 
 
 class Namespace(Protocol):
@@ -89,14 +91,22 @@ class Listeners:
         """Why the server does not listen on some address; empty if all is well."""
         self.has_only_yielded = False
         """Each of those addresses is left to another DNS server."""
+        self.should_serve_host = False
+        """Whether `update` opens the sockets at `FOR_HOST`."""
 
     def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
         """Adopt the sockets and the network namespace of a previous DNS server process. Raises: OSError."""
         self.sockets = sockets
+        self.should_serve_host = self.serves_host
         self._inherited_inodes = tuple(os.fstat(sock.fileno()).st_ino for sock in sockets.values())
         for host in self._fixed[:1]:
             if inside := sockets.get(socket_names((host, DNS_PORT))[0]):
                 self._namespace.adopt(inside)
+
+    @property
+    def serves_host(self) -> bool:
+        """Whether the sockets at `FOR_HOST` are open."""
+        return all(name in self.sockets for name in socket_names(FOR_HOST))
 
     @property
     def needs_polling(self) -> bool:
@@ -130,6 +140,11 @@ class Listeners:
                 continue
             if host != DNS_NO_RECURSION_ADDRESS:
                 addresses.append(queried)
+        if self.should_serve_host:
+            try:
+                sockets.update(zip(socket_names(FOR_HOST), self._pair(FOR_HOST), strict=True))
+            except OSError as error:
+                problems.append(f"{host_port_text(FOR_HOST)}: {os.strerror(error.errno or 0)}")
         self.sockets, self.addresses, self.problem = sockets, tuple(addresses), "; ".join(problems)
         self.has_only_yielded = 0 < yielded == len(problems)
         if is_serving:
@@ -149,7 +164,7 @@ class Listeners:
             return udp, tcp
         if address[0] in self._fixed:
             return self._namespace.run(partial(open_sockets, address, may_be_missing=True))
-        return open_sockets(address)
+        return open_sockets(address, may_be_missing=address == FOR_HOST)
 
 
 def _has_new_interface(address: SocketAddress, sock: socket.socket) -> bool:

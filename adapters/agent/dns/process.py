@@ -90,6 +90,7 @@ class DnsServerProcess(AgentPart):
         self._messages = unpacker()
         self._listeners = listeners
         self._is_update_due = asyncio.Event()
+        self._update_lock = asyncio.Lock()
         self._resolv_conf = ResolvConf(options.resolv_conf)
         self._upstreams: tuple[SocketAddress, ...] = ()
         self._is_serving = False
@@ -162,6 +163,13 @@ class DnsServerProcess(AgentPart):
         if self.relays is not None:
             self.relays.confine(effect.relays)
 
+    async def serve_host(self, *, is_on: bool) -> bool:
+        """Open or close the sockets for the host's own resolver; return whether they are open. Raises: OSError."""
+        if self._listeners.should_serve_host != is_on:
+            self._listeners.should_serve_host = is_on
+            await self._update_listeners(has_new_addresses=False)
+        return self._listeners.serves_host
+
     async def close(self, *, is_final: bool = False) -> None:
         """Disconnect from the worker. `is_final`: end it as well, because the host leaves the network for good."""
         await self._supervisor.close(is_final=is_final)
@@ -175,6 +183,10 @@ class DnsServerProcess(AgentPart):
 
     async def _update_listeners(self, *, has_new_addresses: bool) -> None:
         """Update the sockets to match the addresses, and retire previous workers once ours is receiving the queries."""
+        async with self._update_lock:
+            await self._update_listeners_alone(has_new_addresses=has_new_addresses)
+
+    async def _update_listeners_alone(self, *, has_new_addresses: bool) -> None:
         listeners, is_serving = self._listeners, self._is_serving
         sockets, problem = listeners.sockets, listeners.problem
         try:

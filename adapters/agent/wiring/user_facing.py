@@ -9,6 +9,7 @@ from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import DisabledProcess
 from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES
+from adapters.agent.dns.host_resolver import HostResolver
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.dns.process import DnsServerProcess
 from adapters.agent.dns.relays import Relays
@@ -97,6 +98,10 @@ def user_facing_parts(
         relays = Relays(settings, dns_relay, write_log)
         dns_server = DnsServerProcess(options, settings.runtime, listeners, report=report, log=write_log, relays=relays)
         more = (*more, relays)
+    # A node's resolver belongs to whoever manages the cluster, and every node is exposed.
+    host_resolver = None if config.is_node else HostResolver(replica, dns_server, write_log)
+    if host_resolver is not None:
+        more = (*more, host_resolver)
     others = [
         docker_proxy(settings, write_log),
         docker_plugin(settings, write_log),
@@ -130,7 +135,14 @@ def user_facing_parts(
         HistoryRoutes(settings, status),
         PeerRoutes(requests, replica.allocator.is_catching_up),
         DepartureRoutes(status),
-        AttachRoutes(settings, requests, kernel, report, replica.attachments.namespaces),
+        AttachRoutes(
+            settings,
+            requests,
+            kernel,
+            report,
+            replica.attachments.namespaces,
+            host_resolver.settle if host_resolver else None,
+        ),
         IpRoutes(settings, status, commands),
         AddressRoutes(replica),
         NameRoutes(settings, status, commands),

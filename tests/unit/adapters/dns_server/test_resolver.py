@@ -6,13 +6,14 @@ import select
 from collections.abc import Iterator
 
 import pytest
-from dnslib import DNSRecord
+from dnslib import EDNS0, DNSRecord
 
 from adapters.dns_server.held_queries import HeldQueries
 from adapters.dns_server.relays import Relays
 from adapters.dns_server.resolver import Resolver
 from adapters.dns_server.upstream import Upstream
 from core.dns.queriers import packed_address
+from core.dns.records import network_key
 from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of, table_with_web
 
 
@@ -69,3 +70,34 @@ def test_confined_address_is_refused_only_external_names(resolver: Resolver) -> 
     asked = ((confined, "web"), (confined, "example.com"), (neighbour, "example.com"))
     results = [result_of(resolver.answer_or_forward(question(name), client)) for client, name in asked]
     assert results == ["10.32.0.1", "REFUSED", "SERVFAIL"]
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "result"),
+    [
+        ("web.weave.local", "A", "10.32.0.1"),
+        ("db.shop.weave.local", "A", "10.48.0.16"),
+        ("gone.weave.local", "A", "NXDOMAIN"),
+        ("1.0.32.10.in-addr.arpa", "PTR", "web.weave.local."),
+        ("16.0.48.10.in-addr.arpa", "PTR", "db.shop.weave.local."),
+        ("17.0.48.10.in-addr.arpa", "PTR", "www.example.com."),
+        ("99.0.48.10.in-addr.arpa", "PTR", "NXDOMAIN"),
+        ("example.com", "A", "REFUSED"),
+        ("weavenet-dns-check.weave.local", "A", "169.254.53.53"),
+        ("weavenet-dns-check.weave.local", "AAAA", "NOERROR"),
+    ],
+)
+def test_the_host_gets_full_names_and_nothing_is_forwarded_for_it(
+    resolver: Resolver, name: str, kind: str, result: str
+) -> None:
+    for key, host, last in ((network_key("db.shop."), "db.shop.", 16), ("www.example.com.", "www.example.com.", 17)):
+        resolver.table.set(key, [(host, packed_address(f"10.48.0.{last}"), 1, 0)], (), ())
+    query = DNSRecord.question(name, kind)
+    assert result_of(resolver.answer_host(bytes(query.pack()), FakeClient())) == result
+    query.add_ar(EDNS0())
+    assert result_of(resolver.answer_host(bytes(query.pack()), FakeClient())) == result
+
+
+@pytest.mark.parametrize("query", [b"", b"\0" * 12, question("web")[:-3]])
+def test_a_malformed_query_of_the_host_is_rejected_like_any_other(resolver: Resolver, query: bytes) -> None:
+    assert resolver.answer_host(query, FakeClient()) == resolver.answer_or_refuse(query, FakeClient())
