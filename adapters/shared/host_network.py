@@ -39,6 +39,8 @@ STATES = {"tcp": 10, "udp": 7}
 """The states of a listening TCP socket and an unconnected UDP socket. Source: net/tcp_states.h."""
 NO_SOCK_DIAG = (errno.ENOENT, errno.EPROTONOSUPPORT, errno.EOPNOTSUPP, errno.EINVAL, errno.EACCES, errno.EPERM)
 """The errors of a kernel that lacks a module such as `udp_diag`, and of a security policy that forbids it."""
+Place = tuple[str, str, int]
+"""A protocol, an address in its canonical form, and a port number."""
 
 
 class PortsInUse(NamedTuple):
@@ -110,11 +112,26 @@ def listening_on(ports: Sequence[tuple[str, int]]) -> PortsInUse:
     for protocol in dict.fromkeys(protocol for protocol, _ in ports):
         numbers = [number for other, number in ports if other == protocol]
         for listener in listening_sockets(protocol, numbers):
-            in_use = on_loopback if _is_loopback(listener.address) else beyond_loopback
+            in_use = on_loopback if _unmapped(listener.address).is_loopback else beyond_loopback
             in_use.add((protocol, listener.port))
     return PortsInUse(
         tuple(port for port in ports if port in beyond_loopback), tuple(port for port in ports if port in on_loopback)
     )
+
+
+def listening_at(places: Sequence[Place]) -> tuple[Place, ...]:
+    """Return those of `places` at which local programs accept connections, in the same order. Raises: OSError."""
+    bound = set[Place]()
+    for protocol in dict.fromkeys(protocol for protocol, _, _ in places):
+        for listener in listening_sockets(protocol, sorted({port for other, _, port in places if other == protocol})):
+            bound.add((protocol, str(_unmapped(listener.address)), listener.port))
+
+    def is_in_use(protocol: str, address: str, port: int) -> bool:
+        # A socket bound to `::` usually accepts IPv4 as well.
+        covering = (address, "::") if ":" in address else (address, "::", "0.0.0.0")
+        return any((protocol, other, port) in bound for other in covering)
+
+    return tuple(place for place in places if is_in_use(*place))
 
 
 def listening_sockets(protocol: str, ports: Sequence[int]) -> Iterator[ListeningSocket]:
@@ -163,6 +180,6 @@ def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     return ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
 
 
-def _is_loopback(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def _unmapped(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
     mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
-    return (mapped or address).is_loopback
+    return mapped or address

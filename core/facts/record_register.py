@@ -69,6 +69,8 @@ def value_of(record: Definition) -> str:
         return REMOVAL
     targets = sorted(record.targets)
     value = ascii((record.kind, record.protocol, record.port, record.hosts, targets, record.check, record.network))
+    if record.listen_address:
+        value += f" at {record.listen_address}"
     return f"{value} keeps the client's address" if record.keeps_client_address else value
 
 

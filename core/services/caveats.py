@@ -8,11 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 
+from core.attach.exposure import host_addresses
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, ServiceRecord
 from core.kernel.plan import EXPOSED
 from core.mesh.connections.peer_locations import GLOBAL_IPV6
 from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.services.listen_address import is_on_loopback
 from core.services.registry import IMPORT, ServiceRegistry, targets_of
 from core.services.target import Target
 from core.types import Address, PeerName, address_of, is_v4
@@ -42,7 +44,19 @@ class Caveats:
         """Return the caveats of a service, each with what to do."""
         if service.kind == IMPORT:
             return (*self._without_clients(service), *self._own_ports(service))
-        return tuple(self._ipv6_clients(service))
+        return tuple(self._unknown_address(service) if service.listen_address else self._ipv6_clients(service))
+
+    def _unknown_address(self, service: ServiceRecord) -> Iterator[str]:
+        """Yield a note on a mistyped address, or one of a LAN that the host has left. A floating one may be right."""
+        facts, address = self._context.facts, address_of(service.listen_address)
+        if is_on_loopback(service.listen_address) or self._serving(service, self._hosts_with(address)):
+            return
+        hosts = map(PeerName, service.hosts or facts.peers())
+        if not any(cidr.address == address for host in hosts for cidr in host_addresses(facts, host)):
+            yield (
+                f"no host that serves {service.name} is known to have the address {service.listen_address}, and the "
+                "port is open only while one has it; check that with 'ip address' there"
+            )
 
     def _without_clients(self, service: ServiceRecord) -> Iterator[str]:
         if not service.network and (networks := self._only_named_networks):
@@ -99,11 +113,14 @@ class Caveats:
 
     def _hosts_at(self, target: Target) -> list[PeerName]:
         """Return the hosts that have a target's address, or whose nickname is its hostname."""
-        if target.address == DOCKER_BRIDGE_ADDRESS:
-            return list(self._context.facts.peers())
         if target.address is not None:
-            return self._hosts_by_address.get(target.address, [])
+            return self._hosts_with(target.address)
         return self._labels.named(target.host) or self._labels.named(target.host.partition(".")[0])
+
+    def _hosts_with(self, address: Address) -> list[PeerName]:
+        if address == DOCKER_BRIDGE_ADDRESS:
+            return list(self._context.facts.peers())
+        return self._hosts_by_address.get(address, [])
 
     @cached_property
     def _hosts_by_address(self) -> dict[Address, list[PeerName]]:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from core.defaults import EXPOSED_HOLDER
 from core.facts.types import ServiceRecord
 from core.services.attached_targets import AttachedTargets
+from core.services.listen_address import is_on_loopback
 from core.services.registry import EXPORT, IMPORT, ServiceRegistry
 from core.services.return_paths import EXPORTING_HOSTS_MAX
 from core.services.target import Target, target_of
@@ -43,11 +44,14 @@ class ClientAddressModes:
         It inherits the mode of the export that it replaces, so that repeating a command changes nothing. The exception
         is a change that adds or removes the obstacles to a return path.
         """
+        if is_on_loopback(export.listen_address):
+            # Its clients are the exporting host, so there is nothing to remark.
+            return Choice(False)
         before, obstacle = self._registry.get(export.name), self.obstacle(export)
         keeps = not obstacle
         if before is not None and before.kind == EXPORT and bool(self.obstacle(before)) == bool(obstacle):
             keeps = before.keeps_client_address and not _too_many_hosts(export)
-        if keeps:
+        if keeps and ":" not in export.listen_address:
             return Choice(True)
         if obstacle:
             return Choice(False, f"{export.name} masquerades its clients, because {obstacle}; {CONSEQUENCE}")
@@ -56,6 +60,10 @@ class ClientAddressModes:
 
     def obstacle(self, export: ServiceRecord) -> str:
         """Return why some connections of an export could have no return path; empty if all can."""
+        if is_on_loopback(export.listen_address):
+            return "its clients are on loopback"
+        if ":" in export.listen_address:
+            return "it listens on an IPv6 address, and only IPv4 has return paths"
         return _too_many_hosts(export) or self.unusable_target(export) or next(self._dual_stack_targets(export), "")
 
     def unusable_target(self, export: ServiceRecord) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from core.facts.types import ServiceRecord
 from core.services.health_checks import NONE, TCP
+from core.services.listen_address import port_text
 from core.services.registry import EXPORT, REMOVED
 from core.services.status import ServiceStatus
 
@@ -29,7 +30,8 @@ def move_advice(service: ServiceRecord | ServiceStatus, lost: Collection[str], l
 
 def _definition(record: ServiceRecord | ServiceStatus, hosts: Iterable[str]) -> str:
     """Without hosts, the command binds the service to the host on which it is run."""
-    words, port = ["weave", "service", record.kind, record.name], f"{record.port}/{record.protocol}"
+    words = ["weave", "service", record.kind, record.name]
+    port = port_text(record.protocol, record.listen_address, record.port)
     if record.kind == EXPORT:
         words.append(port)
         for target in record.targets:

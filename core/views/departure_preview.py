@@ -125,7 +125,7 @@ class _Departure:
 
     def _services(self) -> Iterator[str]:
         for service in self._snapshot.status.services:
-            title = f"the {service.kind} {service.name} ({service.port}/{service.protocol})"
+            title = f"the {service.kind} {service.name} ({service.port_text})"
             if not service.hosts:
                 yield f"{title} is no longer served on {self._labels.listed(self._peers)}"
             elif hosts := [host for host in service.hosts if host in self._peers]:

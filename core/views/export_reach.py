@@ -1,6 +1,6 @@
 """Describes where an export accepts connections, for the output of `weave service export`.
 
-An export cannot be limited to one address, so a user who thinks of the LAN may open a port to the internet.
+By default an export listens on all addresses, so a user who thinks of the LAN may open a port to the internet.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from core.context import Context
 from core.mesh.connections.peer_locations import is_public
 from core.mesh.connections.shared_subnets import certain_nats_of
 from core.mesh.transports.underlay_and_mtu import addresses_of
+from core.services.listen_address import is_on_loopback
 from core.services.return_paths import masqueraded_as
 from core.services.status import ServiceStatus
 from core.types import PeerName, address_text, is_v4
@@ -25,7 +26,7 @@ class ExportReach:
     """Where one export is open."""
 
     lines: tuple[str, ...]
-    """A sentence, followed by the addresses of each host."""
+    """A sentence, followed by the addresses of each host unless the export has its own."""
     is_settled: bool
     """It has a healthy endpoint, and its hosts have their overlay addresses, so its notes are no longer preliminary."""
 
@@ -34,6 +35,21 @@ def export_reach(context: Context, status: Status, export: ServiceStatus) -> Exp
     """Describe an export. O(hosts and links)."""
     states = host_states(status, context.facts)
     hosts = list(export.hosts or states)
+    serving = [host for host in hosts if states.get(host) in (THIS_HOST, CONNECTED)]
+    lines = [_at_one_address(context, export)] if export.listen_address else _at_all_addresses(context, export, hosts)
+    return ExportReach(tuple(lines), _is_settled(context, export, serving))
+
+
+def _at_one_address(context: Context, export: ServiceStatus) -> str:
+    hosts = PeerLabels(context).listed(export.hosts) or "each host"
+    if is_on_loopback(export.listen_address):
+        clients = f"only to the programs of {hosts}"
+    else:
+        clients = f"on {hosts} to any client that reaches this {'public ' * is_public(export.listen_address)}address"
+    return f"while {export.name} has a healthy endpoint, {export.port_text} is open {clients}"
+
+
+def _at_all_addresses(context: Context, export: ServiceStatus, hosts: list[PeerName]) -> list[str]:
     has_ipv6 = any(not is_v4(endpoint.address) for endpoint in export.endpoints)
     labels = PeerLabels(context)
     addresses = {host: _addresses(context, host, has_ipv6=has_ipv6) for host in hosts}
@@ -45,8 +61,7 @@ def export_reach(context: Context, status: Status, export: ServiceStatus) -> Exp
         f"while {export.name} has a healthy endpoint, port {export.port}/{export.protocol} is open to any client "
         f"at every address of {which}:"
     )
-    serving = [host for host in hosts if states.get(host) in (THIS_HOST, CONNECTED)]
-    return ExportReach((sentence, *(f"  {row}" for row in rows)), _is_settled(context, export, serving))
+    return [sentence, *(f"  {row}" for row in rows)]
 
 
 def _addresses(context: Context, host: PeerName, *, has_ipv6: bool) -> list[str]:

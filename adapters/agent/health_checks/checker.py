@@ -26,7 +26,7 @@ from adapters.agent.health_checks.port_watcher import PortWatcher
 from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run_check_program
 from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
-from adapters.shared.host_network import PortsInUse, overlap
+from adapters.shared.host_network import Place, PortsInUse, overlap
 from adapters.shared.jobs import keep_running, report_failure
 from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
@@ -113,7 +113,7 @@ class Checker(AgentPart):
         self._due: list[tuple[float, Check]] = []
         self._changed: OrderedSet[Check] = OrderedSet()
         self._port_watcher = PortWatcher(interval_s=self._pace.interval_s, free_s=self._pace.free_s)
-        self._reported_ports: PortsInUse | None = None
+        self._reported_ports: tuple[PortsInUse, tuple[Place, ...]] | None = None
         """None if nothing was reported since the last request."""
         self._subnets: tuple[str, ...] = ()
         self._routes: tuple[tuple[str, str], ...] = ()
@@ -137,7 +137,7 @@ class Checker(AgentPart):
         self._endpoints = {check: endpoint or new[check] for check, endpoint in endpoints.items()}
         self._due = [(endpoint.due_s, check) for check, endpoint in self._endpoints.items()]
         heapq.heapify(self._due)
-        self._port_watcher.watch(effect.ports)
+        self._port_watcher.watch(effect.ports, effect.places)
         self._reported_ports = None
         if effect.subnets != self._subnets:
             self._subnets, self._routes, self._routes_s = effect.subnets, (), now_s
@@ -154,7 +154,7 @@ class Checker(AgentPart):
 
     async def _run_steps(self) -> None:
         self._run_step()
-        while self._endpoints or self._port_watcher.ports or self._subnets:
+        while self._endpoints or self._port_watcher.ports or self._port_watcher.places or self._subnets:
             await asyncio.sleep(STEP_S)
             self._run_step()
 
@@ -250,7 +250,7 @@ class Checker(AgentPart):
 
     def _report_changes(self) -> None:
         """Report results and ports that have changed since the last report."""
-        ports = self._port_watcher.in_use
+        ports, places = self._port_watcher.in_use, self._port_watcher.taken_places
         if ports is None:
             # A report would declare the new ports free.
             return
@@ -261,9 +261,11 @@ class Checker(AgentPart):
                 endpoint.reported = result
                 results.append(result)
         self._changed.clear()
-        if results or ports != self._reported_ports or self._have_routes_changed:
-            self._reported_ports, self._have_routes_changed = ports, False
-            self._report(EndpointsChecked(tuple(results), ports.beyond_loopback, ports.on_loopback, self._routes))
+        if results or (ports, places) != self._reported_ports or self._have_routes_changed:
+            self._reported_ports, self._have_routes_changed = (ports, places), False
+            self._report(
+                EndpointsChecked(tuple(results), ports.beyond_loopback, ports.on_loopback, self._routes, places)
+            )
 
     def _in_thread(self, work: Callable[[], T], done: Callable[[T], None], failed: T) -> bool:
         """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.

@@ -231,9 +231,15 @@ class HostPorts:
 
     def _service_at(self, host: PeerName, destination: Address) -> ServiceStatus | None:
         services = (it for it in self._snapshot.reported.services if f"{it.port}/{it.protocol}" == self._port.text)
-        served = (service for service in services if not service.hosts or host in service.hosts)
+        served = (it for it in services if (not it.hosts or host in it.hosts) and self._listens(it, host, destination))
         # Imports on different networks may share a port. The endpoints of each are its hosts' addresses there.
         return max(served, key=lambda it: any(end.address == destination for end in it.endpoints), default=None)
+
+    def _listens(self, service: ServiceStatus, host: PeerName, destination: Address) -> bool:
+        if not service.listen_address:
+            return True
+        is_own_program = self.sender == host and not self._source.is_container
+        return address_of(service.listen_address) == destination and (is_own_program or not is_loopback(destination))
 
     def _forwarding(self, service: ServiceStatus, address: Address, port: int) -> Verdict:
         title = title_at(self._context, self._policy.tables, address_text(address))

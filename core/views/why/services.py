@@ -8,6 +8,7 @@ from core.facts.keys import service_key
 from core.facts.record_register import RecordRegister
 from core.facts.types import EndpointRecord, JoinedRecord, ServiceRecord
 from core.services.command_text import command_of
+from core.services.listen_address import port_text
 from core.services.projects import project_of
 from core.services.registry import REMOVED, is_valid_service
 from core.services.status import ServiceStatus
@@ -43,7 +44,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     if not status.is_served:
         answering += ", but no reachable host serves the port"
     subject = f"service {name} on the network {record.network}" if record.network else f"service {name}"
-    headline = f"{subject}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
+    headline = f"{subject}: port {status.port_text} on {hosts} {_forwarding_text(record)}; {answering}"
     text = f"{_writer(evidence, newest)} defined it (service {record.kind}){received}"
     last_change = Step(text, record.at_ms, newest.cited, is_main=True)
     return headline, (
@@ -150,7 +151,8 @@ def _earlier(
     order = sorted(before.values(), key=lambda fact: (fact.body.revision, fact.peer), reverse=True)
     for fact in order[:EARLIER_MAX]:
         record = fact.body
-        how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
+        port = port_text(record.protocol, record.listen_address, record.port)
+        how = "removed it" if record.kind == REMOVED else f"had its port {port}"
         where = "" if record.kind == REMOVED else f" {_forwarding_text(record).replace('forwards', 'forward', 1)}"
         yield Step(f"previously, {_writer(evidence, fact)} {how}{where}", record.at_ms, cited(fact.origin, fact.seq), 1)
     if evidence.history_error:

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from adapters.shared import host_network, sock_diag
-from adapters.shared.host_network import ipv4_of, listening_on, listening_sockets, mtu_of
+from adapters.shared.host_network import ipv4_of, listening_at, listening_on, listening_sockets, mtu_of
 from adapters.shared.sock_diag import ListeningSocket
 from tests.support.feature_probes import has_udp_diag
 from tests.support.waiting import eventually_equal
@@ -82,3 +82,16 @@ def test_port_at_the_boundary_of_two_filters_is_found(position: int) -> None:
         own = ("tcp", server.getsockname()[1])
         earlier = [("tcp", 1 + index) for index in range(position)]
         eventually_equal(lambda: listening_on([*earlier, own]).on_loopback[-1:], (own,))
+
+
+@pytest.mark.parametrize(("protocol", "kind"), [("tcp", socket.SOCK_STREAM), ("udp", socket.SOCK_DGRAM)])
+@pytest.mark.parametrize(("bound", "taken"), [("127.0.0.2", ["127.0.0.2"]), ("0.0.0.0", ["127.0.0.2", "127.0.0.3"])])
+def test_a_place_is_in_use_by_a_program_at_its_address_or_at_all(
+    protocol: str, kind: int, bound: str, taken: list[str]
+) -> None:
+    with socket.socket(type=kind) as sock:
+        sock.bind((bound, 0))
+        if protocol == "tcp":
+            sock.listen()
+        places = [(protocol, address, sock.getsockname()[1]) for address in ("127.0.0.2", "127.0.0.3")]
+        eventually_equal(lambda: [address for _, address, _ in listening_at(places)], taken)

@@ -32,6 +32,7 @@ class Host(Driven):
         self.check_request = CheckEndpoints((), ())
         self.healthy: dict[str, tuple[str, ...]] = {}
         self.ports_in_use: tuple[tuple[str, int], ...] = ()
+        self.places_in_use: tuple[tuple[str, str, int], ...] = ()
         self.routes: dict[str, str] = {}
         """By subnet, the route that overlaps it."""
         self.paths: tuple[ReturnPath, ...] = ()
@@ -61,7 +62,8 @@ class Host(Driven):
             results.append(CheckResult(check, addresses, "" if addresses else "connection refused"))
         ports_in_use = tuple(port for port in self.check_request.ports if port in self.ports_in_use)
         routes = tuple((subnet, self.routes.get(subnet, "")) for subnet in self.check_request.subnets)
-        self.process(self.book.happens(EndpointsChecked(tuple(results), ports_in_use, routes=routes)))
+        places = tuple(place for place in self.check_request.places if place in self.places_in_use)
+        self.process(self.book.happens(EndpointsChecked(tuple(results), ports_in_use, (), routes, places)))
         self.settle()
 
     def run_command(self, command: Command) -> str:
