@@ -61,6 +61,11 @@ class PeerLabels:
         return glue.join([*shown, "..."] if len(peers) > limit else shown)
 
 
+def host_title(label: str) -> str:
+    """Return what views call a host that is one end of a connection, among containers."""
+    return f"host {label}"
+
+
 def _by_nickname(facts: FactIndex) -> dict[str, list[PeerName]]:
     peers: dict[str, list[PeerName]] = {}
     for peer, key, record in facts.all(PeerRecord):

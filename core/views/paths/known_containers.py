@@ -24,6 +24,8 @@ from core.policy.equivalence_classes import Workload
 from core.policy.explain import AmbiguousTarget, Port, parse_port
 from core.policy.workloads import title_of
 from core.types import Address, Cidr, PeerName, Subnet, cidr_of, is_v4
+from core.views.host_networks import HostNetworks
+from core.wording.peer_names import PeerLabels, host_title
 
 
 @dataclass(slots=True, eq=False)
@@ -229,6 +231,7 @@ def known_containers(context: Context) -> Sequence[KnownContainer]:
     for peer, _, name in facts.all(NameRecord):
         if item := by_holder.get((peer, name.container)):
             item.dns_names.append(name.name)
+    _describe_hosts(context, [item for (_, holder), item in by_holder.items() if holder == EXPOSED[0]])
     _connect_sidecars(containers)
     _find_inner_subnets(containers)
     removed = context.removed_peers()
@@ -240,6 +243,13 @@ def _described(peer: PeerName, ident: str, record: ContainerRecord) -> KnownCont
     container.identities += (ident, *record.holders)
     container.dns_names += record.reserved
     return container
+
+
+def _describe_hosts(context: Context, hosts: Sequence[KnownContainer]) -> None:
+    labels, networks = PeerLabels(context), HostNetworks(context.facts)
+    for host in hosts:
+        host.name = host_title(labels.of(host.peer))
+        host.interfaces |= networks.of(host.peer)
 
 
 def _find_inner_subnets(containers: Sequence[KnownContainer]) -> None:

@@ -11,7 +11,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from core.containers.description import PAUSED, READY, STOPPED
-from core.defaults import GATEWAY_NETWORK
+from core.defaults import DOCKER_NETWORK, GATEWAY_NETWORK
 from core.dns.resolution import Resolution
 from core.networks.advice import replace_bridge
 from core.policy.bypass import network_text
@@ -134,7 +134,8 @@ class Path:
 
 def first_obstacle(paths: Sequence[Path]) -> Obstacle | None:
     """Return the earliest obstacle on any of the paths. Raises: AmbiguousTarget."""
-    checks = (_source_host, _other_project, _target_state, _source_state, _network, _subnet, _name, _gateway_bridge)
+    of_ends = (_source_host, _other_project, _target_state, _source_state)
+    checks = (*of_ends, _network, _subnet, _host_network, _name, _gateway_bridge)
     return next(filter(None, (check(path) for check in checks for path in paths)), None)
 
 
@@ -245,6 +246,20 @@ def _subnet(path: Path) -> Obstacle | None:
         route = f"{source.name} sends it through {network_text(source.record.default_route)}"
         return Obstacle(f"the target is in another subnet, so {route}", remedy, "not on the overlay")
     return Obstacle(f"{target.name} is in another subnet, and subnets are isolated from each other", remedy)
+
+
+def _host_network(path: Path) -> Obstacle | None:
+    """Explain a host that is exposed, but not on the target's named network. It may reach its own on a bridge."""
+    source, target = path.source, path.target
+    if not source.peer or source.is_container or not target.is_container or not target.interfaces:
+        return None
+    if source.peer == target.peer or DOCKER_NETWORK in target.networks:
+        return None
+    if any(it in subnet for it in target.addresses for subnet in path.host_subnets):
+        return None
+    network = target.networks[0]
+    cause = f"{source.name} is not exposed on {network}, the network of {target.name}"
+    return Obstacle(cause, f"on {path.labels.of(source.peer)}, run 'weave expose --network {quote(network)}'")
 
 
 def _name(path: Path) -> Obstacle | None:

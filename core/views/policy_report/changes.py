@@ -36,6 +36,8 @@ class Kind(Enum):
     PUBLISHED = auto()
     HOST = auto()
     """The host's own programs, at a port that is published on localhost or an address on a user-defined bridge."""
+    EXPOSED_HOSTS = auto()
+    """Between containers and the overlay addresses of hosts, in either direction."""
     EXPORT = auto()
     BINDINGS = auto()
     """The published ports that the description of a container has no room for."""

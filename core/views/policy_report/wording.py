@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 
 from core.containers.published_ports import PUBLISHED_MAX
 from core.ordered_set import OrderedSet
+from core.types import address_text, is_v4
 from core.views.paths.known_containers import KnownContainer
 from core.views.paths.paths import Paths
 from core.views.policy_report.changes import Change, Effect, Extent, Kind
@@ -25,6 +26,7 @@ TEMPLATES = {
     Kind.IMPORT: "{sources} to the import {subject}",
     Kind.PUBLISHED: "the published port {subject} of {targets}",
     Kind.HOST: "the host's own programs to {targets}",
+    Kind.EXPOSED_HOSTS: "{sources} to {targets}",
     Kind.EXPORT: "the export {subject} to {targets}",
     Kind.BINDINGS: f"any published ports of {{targets}} beyond its first {PUBLISHED_MAX} bindings",
     Kind.UNPUBLISHED: "{targets}, whose networks no host has published",
@@ -32,7 +34,12 @@ TEMPLATES = {
     Kind.OVERRULED: "what Kubernetes overrules",
 }
 ADMIT_HOST = "to admit them, such as a proxy on the host's network, add 'ipBlock: {cidr: 127.0.0.1/32}' under 'from'"
-PATHS = {Kind.PAIR: "of their networks", Kind.OUTSIDE: "addresses", Kind.IMPORT: "of its hosts"}
+PATHS = {
+    Kind.PAIR: "of their networks",
+    Kind.EXPOSED_HOSTS: "of their networks",
+    Kind.OUTSIDE: "addresses",
+    Kind.IMPORT: "of its hosts",
+}
 """What the paths of one line differ in. For the other kinds, that is the client."""
 
 
@@ -83,6 +90,8 @@ class Wording:
                 line += f"; {lost}"
             if change.kind is Kind.HOST:
                 line += f"; {ADMIT_HOST}"
+            if change.kind is Kind.EXPOSED_HOSTS and not change.sources[0].is_container:
+                line += f"; {_admit_exposed_host(change)}"
         return line
 
     def _clients(self, clients: Sequence[KnownContainer]) -> str:
@@ -98,6 +107,13 @@ class Wording:
 
 def _service_of(container: KnownContainer) -> tuple[str, str]:
     return container.project, container.service or container.name
+
+
+def _admit_exposed_host(change: Change) -> str:
+    host = change.sources[0]
+    own = next(cidr.address for cidr in host.interfaces if any(target.reaches(cidr) for target in change.targets))
+    block = f"{address_text(own)}/{32 if is_v4(own) else 128}"
+    return f"to admit {host.name}, add 'ipBlock: {{cidr: {block}}}' under 'from'"
 
 
 def _extent(change: Change) -> str:

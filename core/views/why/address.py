@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Iterator
 from dataclasses import replace
 
-from core.defaults import DOCKER_IDENT_PREFIX
+from core.defaults import DOCKER_IDENT_PREFIX, DOCKER_NETWORK, EXPOSED_HOLDER
 from core.facts.causes import SEED, removed_owner
 from core.facts.index import FactIndex
 from core.facts.keys import decided_key, read_address_key, read_attachment_key, read_retired_key, ring_prefix
@@ -15,7 +15,9 @@ from core.ipam.address_range import Universe
 from core.ipam.ring.ring import Ring, is_valid_claim, rank_of
 from core.ipam.ring.ring_membership import ring_id_of
 from core.types import Address, address_text, cidr_of
+from core.views.host_networks import HostNetworks
 from core.views.why.evidence import Evidence, ParsedFact, Step, cited, span_text
+from core.wording.peer_names import host_title
 from crdt.fact import Origin
 
 WITNESSES_MAX = 3
@@ -50,7 +52,11 @@ def holder_names(evidence: Evidence, address: Address) -> list[str]:
     using = {fact.peer: None for fact in users if not fact.body.netns}
     holders = map(_holder, _leases(evidence, address))
     leases = (item for item in holders if not (item[1].startswith(DOCKER_IDENT_PREFIX) and item[0] in using))
-    return [f"{ident} on {evidence.of(peer)}" for peer, ident in dict.fromkeys([*leases, *map(_user, users)])]
+    return [_title(evidence, *holder) for holder in dict.fromkeys([*leases, *map(_user, users)])]
+
+
+def _title(evidence: Evidence, peer: str, ident: str) -> str:
+    return host_title(evidence.of(peer)) if ident == EXPOSED_HOLDER else f"{ident} on {evidence.of(peer)}"
 
 
 def _leases(evidence: Evidence, address: Address) -> list[ParsedFact[AddressRecord]]:
@@ -129,7 +135,7 @@ def _earlier(evidence: Evidence, address: Address, *, is_free: bool) -> Iterator
 
 def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
     """Yield the address's named network, or else how its range came to its owner."""
-    if networks := sorted({fact.body.network for fact in _attachments(evidence, address)} - {""}):
+    if networks := _named_networks(evidence, address):
         yield Step(f"it belongs to the network {' and '.join(networks)}", is_main=True)
         return
     seed = evidence.past.seed
@@ -150,6 +156,14 @@ def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
         yield Step(f"its range {span_text(whole.lo, whole.hi)} belongs to {owner}", is_main=True)
     yield from _claims(evidence, ring, address)
     yield from _initial_division(evidence, ring, universe, address)
+
+
+def _named_networks(evidence: Evidence, address: Address) -> list[str]:
+    users, host_networks = _attachments(evidence, address), HostNetworks(evidence.past.context.facts)
+    of_hosts = (name for it in users for cidr, name in host_networks.of(it.peer).items() if cidr.address == address)
+    return sorted(
+        {*(fact.body.network for fact in users), *(name for name in of_hosts if name != DOCKER_NETWORK)} - {""}
+    )
 
 
 def _claims(evidence: Evidence, ring: Ring, address: Address) -> Iterator[Step]:

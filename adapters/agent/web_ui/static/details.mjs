@@ -166,7 +166,7 @@ export class Details {
         ["Short ID", item.short_id],
         ["Owns", Number(item.addresses) ? `${Number(item.addresses).toLocaleString("en")} addresses${this.sharesOf(key)}` : this.noRange(item)],
         ["In use", count(item.active, "address", "addresses")],
-        ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
+        ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => exposedAddresses(model.section("exposed").get(id))).join(", ")],
         ["Facts", item.facts],
       ]),
       ...this.problemList("Problems", ([, problem]) => problem.peer === key),
@@ -371,7 +371,7 @@ export class Details {
         ["Problem", item.trouble],
         ["Advice", withCommands(item.advice)],
         ...item.caveats.map((caveat) => ["Note", withCommands(caveat)]),
-        ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "exported" : "imported"}`],
+        ["Port", `${item.port_text}, ${item.kind === "export" ? "exported" : "imported"}`],
         ["Client address", item.keeps_client_address ? "kept" : item.kind === "export" ? "masqueraded" : ""],
         ["Network", this.model.section("networks").has(item.network) ? this.to("networks", item.network, item.network) : item.network],
         ["Hosts", item.hosts.length ? lines(item.hosts.map(hostLine)) : "all"],
@@ -522,4 +522,9 @@ function more(number, shown) {
 
 function why(what, topic = "its history") {
   return element("p", { class: "hint" }, `To see ${topic}, run `, code(`weave why ${what}`));
+}
+
+// A host's own addresses, each with its network unless that is the default one.
+function exposedAddresses({ addresses, address_networks: networks }) {
+  return addresses.map((address, index) => (networks[index] === "weave" ? address : `${address} (${networks[index]})`));
 }

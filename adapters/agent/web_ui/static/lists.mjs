@@ -117,7 +117,7 @@ const listsOf = (groupKind) => [
   ["services", "Services", [
     ["Service", (item) => item.name],
     ["Kind", (item) => item.kind],
-    ["Port", (item) => `${item.port}/${item.protocol}`],
+    ["Port", (item) => item.port_text],
     ["Hosts", (item, key, model) => item.hosts.map((peer) => model.label(peer)).join(" ") || "all"],
     ["Targets", (item) => item.targets.join(" ")],
     ["Network", (item) => item.network],

@@ -29,6 +29,17 @@ def test_dropped_packets_are_reported_with_container_and_policy_names():
     )
 
 
+def test_drop_names_an_exposed_host():
+    host = PolicyHost()
+    host.attach_with_labels("c2", "app=web")
+    host.learn_remote("weave:expose", "10.32.0.77")
+    host.apply_policies(WEB_FROM_API)
+    port = host.port("c2")
+    host.book.wall_ms += 3_000
+    drop = PolicyDrop(port.into, True, "10.32.0.77", port.addresses[0], TCP, 80, 3, 0)
+    assert host.run_command(PolicyDropsExplain((drop,))).startswith("0 s ago: host 02:00:00:00:00:01 to default/c2 ")
+
+
 def test_drop_does_not_blame_a_container_that_got_the_address_later():
     host = PolicyHost()
     host.attach_with_labels("c2", "app=web")

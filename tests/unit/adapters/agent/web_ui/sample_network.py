@@ -203,9 +203,11 @@ def _state(number: int, host: int) -> str:
 def _exposed() -> Item:
     return {
         "peer": _peer(0), "container": "weave:expose", "workload": "", "name": "", "namespace": "", "service": "",
-        "ifname": "weave", "mac": "02:00:00:00:ff:ff", "addresses": ["10.32.99.1/12"], "netns": "", "ports": [],
+        "ifname": "weave", "mac": "02:00:00:00:ff:ff", "addresses": ["10.32.99.1/12", "10.61.0.17/22"], "netns": "",
+        "ports": [],
         "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "", "project": "",
-        "holders": ["weave:expose"], "networks": ["weave"], "state": "ready",
+        "holders": ["weave:expose"], "networks": ["shop_default", "weave"], "state": "ready",
+        "address_networks": ["weave", "shop_default"],
     }  # fmt: skip
 
 
@@ -263,6 +265,7 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
     ]
     return {
         "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
+        "port_text": f"{port}/tcp",
         "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
         "trouble": "one endpoint is unhealthy" if name == "index" else "", "network": "weave",
         "advice": "", "caveats": [], "lost_hosts": [], "keeps_client_address": True,

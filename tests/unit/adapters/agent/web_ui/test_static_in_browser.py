@@ -84,6 +84,10 @@ def test_map_labels_hosts_containers_services_and_policies_by_name_not_id(page: 
     assert not [text for text in texts if any(prefix in text for prefix in hashes)]
 
 
+def test_a_host_shows_the_network_of_each_exposed_address(page: Browser) -> None:
+    assert "10.32.99.1/12, 10.61.0.17/22 (shop_default)" in details(navigate(page, "#host=ams-01"))
+
+
 def test_zooming_in_shows_container_addresses_and_ports(page: Browser) -> None:
     assert "10.48.0.1" not in texts_of(page)
     page.evaluate("document.getElementById('canvas').focus()")
