@@ -43,6 +43,11 @@ def test_agent_gets_only_the_id_and_the_terms_of_an_invitation(host: FakeHost) -
     assert re.fullmatch("PUT /invitations/[0-9a-f]+ lifetime-ms=5400000&reusable=true", request)
 
 
+def test_an_invitation_says_what_a_member_can_do(host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
+    invite_command([ADDRESS], "")
+    assert capsys.readouterr().err.startswith("Every member is an administrator")
+
+
 def test_listing_the_invitations_creates_none(host: FakeHost) -> None:
     host.agent.responses["GET /invitations"] = "none\n"
     assert invite_command(["--list"], "") == "none\n"
