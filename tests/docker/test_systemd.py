@@ -13,7 +13,6 @@ from tests.docker.systemd_host import DOCKER, NEEDS, SystemdHost, eventually
 from tests.support.busybox import busybox_image
 
 pytestmark = NEEDS
-ALREADY_RUNNING = "weave is already running; you can stop it with 'weave stop'."
 UNIT_0_1_0 = """
 [Service]
 Type=notify
@@ -65,14 +64,22 @@ def test_reboot_restores_options_peers_containers_and_dns(host: SystemdHost) -> 
 
     again = host.do("weave", "launch", *args, env=("WEAVE_MTU=1300",))
     assert (again.returncode, again.stdout.strip()) == (0, host.agent()), "a script that launches at boot succeeds"
-    for other in ((*args, "--no-dns"), args[:-1], ("--password", "battery", *args)):
+    for other, advice in (
+        ((*args, "--no-dns"), "run: weave set --no-dns --unset mtu\n"),
+        (args[:-1], "run: weave set --unset mtu\n"),
+        ((*args, "--password", "battery"), "use 'weave set-password'\n"),
+    ):
         result = host.do("weave", "launch", *other)
-        assert (result.returncode, result.stdout, result.stderr.strip()) == (3, "", ALREADY_RUNNING)
+        assert (result.returncode, result.stdout) == (3, "")
+        assert result.stderr.startswith("weave is already running, but not with these options")
+        assert advice in result.stderr
 
 
 def test_systemd_restarts_a_killed_agent_and_weave_stop_disables_the_unit(host: SystemdHost) -> None:
     first = launch(host, *NO_DOCKER)
-    assert host.do("weave", "launch", *NO_DOCKER).returncode == 3, "a repeated manual launch is an error"
+    repeated = host.do("weave", "launch", *NO_DOCKER)
+    assert repeated.returncode == 3, "a repeated manual launch is an error"
+    assert repeated.stderr == "weave is already running with these options.\n"
     host.run("kill", "-9", first)
     eventually(lambda: host.agent() not in ("0", first))
     assert launch(host, *NO_DOCKER) == host.agent()

@@ -63,10 +63,11 @@ def launch(args: list[str], secret: str, invitation: Invitation | None = None) -
         _save_invitation(plan, secret, invitation)
         started = _start(plan, secret)
     if started is None:
-        has_token = plan.prints_token and plan.previous.config.token
-        print_stderr(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
-        if is_terminal():
-            print_stderr("To change its options, pass them to 'weave set'. To add a peer, run 'weave connect'.")
+        from adapters.command.launch.repeated import repeated_launch_text
+
+        print_stderr(repeated_launch_text(plan))
+        if plan.prints_token and plan.previous.config.token:
+            print_stderr("'weave token' prints the join line.")
         return agent_process.EXIT_RUNNING
     env = agent_environment(os.environ, is_unit=plan.uses_unit)
     args = agent_process.last_options(plan.settings.runtime)
