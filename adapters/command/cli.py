@@ -16,7 +16,7 @@ from adapters.command.common import (
     without_file_marks,
 )
 from adapters.command.container_names import with_names
-from adapters.command.table import COMMANDS, IN_AGENT, Trait
+from adapters.command.table import COMMANDS, IN_AGENT, WITH_SETTINGS, Trait
 from adapters.shared.command_line import (
     AGENT,
     Failure,
@@ -134,15 +134,15 @@ def _refuse_tokens(args: list[str]) -> None:
 
 
 def _help(args: list[str]) -> int:
-    """Print a command's summary, usage and example, or the list of all commands."""
+    """Print a command's summary, usage and example, or the list of commands. `--all` leaves nothing out."""
     from adapters.command import help
 
-    verb = args[0] if args else ""
+    is_complete, verb = "--all" in args, next((arg for arg in args if arg != "--all"), "")
     if verb and verb not in COMMANDS:
         return _unknown(verb)
     if verb and Trait.OWN_HELP in COMMANDS[verb].traits:
-        return _dispatch(verb, ["--help"])
-    print(help.help_of(verb) if verb else help.overview(), end="")
+        return _dispatch(verb, ["--help", "--all"] if is_complete and verb in WITH_SETTINGS else ["--help"])
+    print(help.help_of(verb) if verb else help.overview(is_complete=is_complete), end="")
     return 0
 
 
@@ -157,7 +157,7 @@ def _unknown(verb: str) -> int:
 
 
 def _usage(text: str, verb: str = "") -> int:
-    """Print an error and a command's usage, or the list of all commands, to standard error."""
+    """Print an error and a command's usage, or the list of commands, to standard error."""
     from adapters.command.help import overview, usage_of
 
     usage = usage_of(verb) if verb else overview()

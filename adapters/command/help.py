@@ -8,27 +8,30 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Mapping
 
-from adapters.command.table import COMMANDS, GROUPS, PLACEHOLDERS
+from adapters.command.table import COMMANDS, GROUPS, PLACEHOLDERS, RARE
 
 WIDTH = 100
 NAME_WIDTH_MAX = 24
 """The description of a longer option starts on the next line."""
 
 
-def overview() -> str:
-    """Return the text of `weave help`: one line for each command."""
+def overview(*, is_complete: bool = False) -> str:
+    """Return the text of `weave help`: one line for each command, by default without the `RARE` ones."""
+    shown = {title: [verb for verb in group if is_complete or verb not in RARE] for title, group in GROUPS.items()}
     width = max(map(len, COMMANDS))
     groups = (
-        f"{title}:\n" + "".join(f"  {verb:<{width}}  {command.summary}\n" for verb, command in group.items())
-        for title, group in GROUPS.items()
+        f"{title}:\n" + "".join(f"  {verb:<{width}}  {COMMANDS[verb].summary}\n" for verb in verbs)
+        for title, verbs in shown.items()
+        if verbs
     )
+    more = "" if is_complete else "All commands:       weave help --all adds those for testing, and legacy ones\n"
     return "\n".join(
         (
             "Usage: weave <command> [<argument> ...]\n",
             "weave connects containers on many hosts into one network.\n",
             *groups,
             "Get started:        weave launch --secure; weave compose-up, or docker run --net=weave ...\n"
-            "Help on a command:  weave help <command>\n",
+            f"Help on a command:  weave help <command>\n{more}",
         )
     )
 

@@ -59,8 +59,8 @@ while Weave is not running"""
 
 def launch(args: list[str]) -> int:
     """Start an agent that keeps running after this command has exited. Raises: Failure."""
-    if args[:1] in (["--help"], ["-h"]):
-        return _show_options("launch")
+    if _is_help(args):
+        return _show_options("launch", args)
     from adapters.command.launch import start, token
     from adapters.shared.options.kubernetes import with_environment
 
@@ -72,8 +72,8 @@ def launch(args: list[str]) -> int:
 
 def agent(args: list[str]) -> int:
     """Run the agent in the foreground, replacing this process. Raises: Failure."""
-    if args[:1] in (["--help"], ["-h"]):
-        return _show_options("agent")
+    if _is_help(args):
+        return _show_options("agent", args)
     from adapters.shared import password
     from adapters.shared.options.kubernetes import with_environment
 
@@ -329,9 +329,13 @@ def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
     return args
 
 
-def _show_options(verb: str) -> int:
-    from adapters.command.help import framed
-    from adapters.shared.options.settings import help_text
+def _is_help(args: list[str]) -> bool:
+    return args[:1] in (["--help"], ["-h"]) or args in (["--all", "--help"], ["--all", "-h"])
 
-    print(framed(verb, help_text(verb)), end="")
+
+def _show_options(verb: str, args: list[str]) -> int:
+    from adapters.command.help import framed
+    from adapters.shared.options.settings import help_text, short_help_text
+
+    print(framed(verb, help_text(verb) if "--all" in args else short_help_text(verb)), end="")
     return 0

@@ -33,7 +33,7 @@ def settings_of(args: Sequence[str], env: Mapping[str, str] | None = None) -> Se
     try:
         return parse(args, os.environ if env is None else env)
     except SettingsError as error:
-        raise Failure(f"weave launch: {error}; see 'weave launch --help'") from error
+        raise Failure(f"weave launch: {error}; see 'weave launch --help --all'") from error
 
 
 def last_settings() -> Settings:

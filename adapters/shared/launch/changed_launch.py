@@ -51,7 +51,7 @@ def parse_change(args: Sequence[str], directory: str) -> Change:
             raise Failure(f"weave set: {name} cannot be changed here; {NOT_SETTINGS[name]}")
         if name not in known:
             similar = closest(name, (*known, UNSET))
-            hint = f"did you mean {similar}?" if similar else "see 'weave launch --help'"
+            hint = f"did you mean {similar}?" if similar else "see 'weave launch --help --all'"
             raise Failure(f"weave set: there is no option {name}; {hint}")
     if arguments.peers:
         raise Failure("weave set: only options can be set; change the peers with 'weave connect' and 'weave forget'")
