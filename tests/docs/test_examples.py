@@ -24,6 +24,7 @@ WITH_OWN_TESTS = (
     "compose-update.md",
     "compose.md",
     "home-and-server.md",
+    "laptop.md",
     "monitoring.md",
     "multicast.md",
     "partition.md",
