@@ -110,6 +110,8 @@ class Declarations(Component):
         record = ProjectRecord(
             *(version, item.host, item.words, item.placement, item.optional, item.jobs, item.with_data, item.networks),
             *(item.file, item.digest, item.applied_ms),
+            serial=item.serial,
+            job_releases=item.job_releases,
         )
         if size_of(put(project_key(item.project), record)) > RECORD_SIZE_MAX:
             self._errors[item.project], record = "is too large", ProjectRecord(version)

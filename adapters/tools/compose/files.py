@@ -192,7 +192,12 @@ def read_applied(project: str) -> Applied | None:
 
 def read_claimed(project: str) -> tuple[ClaimedService, ...]:
     """Return what the last run has claimed for this host."""
-    return _declaration_in(_text(host_file(project)), project).claims
+    return read_declaration(project).claims
+
+
+def read_declaration(project: str) -> Declaration:
+    """Return the first line of this host's file."""
+    return _declaration_in(_text(host_file(project)), project)
 
 
 def _declaration_in(text: str, project: str) -> Declaration:

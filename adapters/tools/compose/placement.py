@@ -11,17 +11,13 @@ from adapters.tools.compose.override import Override
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Placement
+from core.compose.newest_placement import hosts_in as hosts_in
 
 EXAMPLE = "as in 'weave compose-up host1=db,redis host2', where host2 runs the rest"
 SECOND_NETWORK = (
     "move the services that are reached by name to a second network; see 'Spread a project with a fixed subnet' in "
     "docs/how-to/compose.md"
 )
-
-
-def hosts_in(words: Iterable[str]) -> list[str]:
-    """Return the hosts that the arguments name, in their order."""
-    return list(dict.fromkeys(word.partition("=")[0] for word in words))
 
 
 def services_in(*words: str) -> list[str]:

@@ -10,16 +10,20 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 
 from adapters.command.arguments import Arguments
+from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import print_stderr, show
+from adapters.tools.compose import agent
 from adapters.tools.compose.engine import Compose
 from adapters.tools.compose.files import read_applied
 from adapters.tools.compose.host_directory import SHARED, locked
-from adapters.tools.compose.output import ERRORS, announce, explain, show_dry_run, show_lines
+from adapters.tools.compose.output import ERRORS, announce, explain, note, show_dry_run, show_lines
 from adapters.tools.compose.plan import TIMEOUT_S, Plan, Request, refuse_risks, summary
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.workspace import Workspace
+from core.compose.newest_placement import hosts_in
 from core.formats.numbers import whole_number
 
 TIMEOUT_MAX_S = 86_400
@@ -92,6 +96,19 @@ def _run_here(parsed: Arguments, timeout_s: int) -> None:
         command.up()
 
 
+def _await_publication(plan: Plan, situation: Situation) -> None:
+    """A script goes on to the next host at once, whose command must find a typed placement."""
+    own = plan.contents.declaration
+    if own is None or not any(host in plan.followers for host in hosts_in(own.words) if host != situation.me):
+        return
+    try:
+        why = "" if agent.await_publication(own, situation.my_peer) else "see 'weave doctor'"
+    except AgentError as error:
+        why = str(error)
+    if why:
+        note(f"the agent has not published the placement ({why}), so pass it on the other hosts: {shlex.join(own.words)}")
+
+
 class _Command:
     def __init__(self, compose: Compose, request: Request, *, is_dry_run: bool) -> None:
         self._request, self._is_dry_run = request, is_dry_run
@@ -102,11 +119,15 @@ class _Command:
         if self._is_dry_run:
             plan, situation = workspace.plan_up(self._request)
             show_dry_run(plan, workspace.files.notes(), plan.steps)
-            show_lines(summary(plan, situation, self._request))
+            # A dry run publishes nothing that other hosts could follow.
+            show_lines(summary(replace(plan, followers=()), situation, self._request))
             return
         plan, situation = self._apply(workspace.plan_up, workspace.files.notes())
         show_lines(summary(plan, situation, self._request))
-        workspace.runner(situation).run(plan.starts)
+        try:
+            workspace.runner(situation).run(plan.starts)
+        finally:
+            _await_publication(plan, situation)
 
     def undo(self) -> None:
         name = self._workspace.project.name

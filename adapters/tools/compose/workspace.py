@@ -6,7 +6,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.polling import polls
 from adapters.tools.compose import agent, env_update
 from adapters.tools.compose.engine import Compose, Daemon
-from adapters.tools.compose.files import ENV, ProjectFiles, enter_project_directory
+from adapters.tools.compose.files import ENV, ProjectFiles, enter_project_directory, read_declaration
 from adapters.tools.compose.host_directory import host_file
 from adapters.tools.compose.output import note
 from adapters.tools.compose.plan import Plan, Request, plan_undo, plan_up
@@ -39,7 +39,8 @@ class Workspace:
         """Plan a placement for the current state. After `down --volumes`, the agent may still lack the event."""
         for _ in polls(VERDICT_S, POLL_S):
             situation = self._surveyor.situation(agent.hosts())
-            plan = plan_up(self.project, situation, request)
+            published = agent.published(read_declaration(self.project.name))
+            plan = plan_up(self.project, situation, request, published)
             if not plan.awaits_agent:
                 break
         return plan, situation
