@@ -6,7 +6,7 @@ too late for that: two hosts that each wait for a job of the other would never f
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from enum import Enum
 from typing import NamedTuple
 
@@ -48,9 +48,13 @@ def last_release(job: str, declared: Declaration | ProjectRecord) -> Release:
     return Release(declared.digest, "", "", declared.file)
 
 
-def entries_of(jobs: Iterable[str], before: Declaration, started: Mapping[str, Release]) -> tuple[str, ...]:
-    """Return `job_releases` for some jobs, of which those that were not `started` keep their release."""
-    releases = {job: started.get(job) or last_release(job, before) for job in sorted(jobs)}
+def entries_of(new: Declaration, before: Declaration, started: Mapping[str, Release]) -> tuple[str, ...]:
+    """Return `job_releases` for a new declaration. A job that was not `started` keeps its release.
+
+    The command may never start an optional job, so that one has no entry.
+    """
+    jobs = (job for job in new.jobs if f"{job} {new.host}" in new.placement and job not in new.optional)
+    releases = {job: started.get(job) or last_release(job, before) for job in jobs}
     return tuple(" ".join((job, *release)) for job, release in releases.items() if release.digest)
 
 

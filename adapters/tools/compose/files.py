@@ -13,8 +13,9 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 
 from adapters.shared import declaration_line
@@ -37,6 +38,7 @@ from adapters.tools.compose.stored import (
     parse_stored,
     stored_fields,
 )
+from core.compose.job_releases import Release, entries_of, release_of
 from core.containers.description import ClaimedService, Declaration
 
 ENV, GUARD, OWN_OVERRIDE = Path(".env"), "compose.override.yml", "compose.override.yaml"
@@ -110,8 +112,9 @@ class ProjectFiles:
         host_part = to_yaml({APPLIED_KEY: applied_fields(contents.applied), "services": contents.services})
         line = ""
         if contents.declaration is not None:
-            before = _declaration_in(_text(host_file(project)), project)
-            line = declaration_line.encode(replace(contents.declaration, file=before.file, digest=before.digest))
+            new, before = contents.declaration, read_declaration(project)
+            releases = entries_of(new, before, {})
+            line = declaration_line.encode(replace(new, file=before.file, digest=before.digest, job_releases=releases))
         return {
             SHARED: HEADER + to_yaml({STORED_KEY: stored_fields(stored), "networks": contents.networks}),
             host_file(project): line + HEADER + UNFINISHED * is_unfinished + host_part,
@@ -128,11 +131,16 @@ class ProjectFiles:
 
     def record_version(self, project: str) -> None:
         """Put the digest of the main Compose file into the declaration. Hosts may each have their own overrides."""
-        text = _text(host_file(project))
-        if (declaration := _declaration_in(text, project)).placement:
-            digest = digest_of(self._main_text.encode(errors="surrogateescape"))
-            line = declaration_line.encode(replace(declaration, file=Path(self.own[0]).name, digest=digest))
-            _write({host_file(project): line + text.partition("\n")[2]})
+        _write_declaration(replace(read_declaration(project), file=Path(self.own[0]).name, digest=self._digest))
+
+    def release_of(self, image: str) -> Release:
+        """Return the release of a job that is started from these files."""
+        return release_of(Path(self.own[0]).name, self._digest, image)
+
+    def record_jobs(self, project: str, started: Mapping[str, Release]) -> None:
+        """Put the releases of the jobs that have just been started into the declaration."""
+        declaration = read_declaration(project)
+        _write_declaration(replace(declaration, job_releases=entries_of(declaration, declaration, started)))
 
     def remove(self, project: str) -> None:
         """Make Compose read only the user's files."""
@@ -156,6 +164,10 @@ class ProjectFiles:
         else:
             _write_env(text)
         _write({path: text for path, text in snapshot.items() if path != ENV and _text(path) != (text or "")})
+
+    @cached_property
+    def _digest(self) -> str:
+        return digest_of(self._main_text.encode(errors="surrogateescape"))
 
     def _env_with(self, added: list[str]) -> str:
         return env_file.with_files(
@@ -197,11 +209,15 @@ def read_claimed(project: str) -> tuple[ClaimedService, ...]:
 
 def read_declaration(project: str) -> Declaration:
     """Return the first line of this host's file."""
-    return _declaration_in(_text(host_file(project)), project)
+    line = _text(host_file(project)).partition("\n")[0]
+    return declaration_line.decode(project, line.encode(errors="surrogateescape"))
 
 
-def _declaration_in(text: str, project: str) -> Declaration:
-    return declaration_line.decode(project, text.partition("\n")[0].encode(errors="surrogateescape"))
+def _write_declaration(declaration: Declaration) -> None:
+    """Replace the first line of this host's file, unless another run has removed the placement meanwhile."""
+    if declaration.placement:
+        path = host_file(declaration.project)
+        _write({path: declaration_line.encode(declaration) + _text(path).partition("\n")[2]})
 
 
 def _read_shared(entries: list[str]) -> tuple[Stored, Fields]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import assert_never
@@ -84,8 +84,8 @@ class Runner:
                 self.daemon.command("network", "rm", *names)
             case RecreateServices(services, overrides):
                 self.compose([*own, *overrides], "up", "--no-start", "--force-recreate", *services)
-            case StartServices(needs, overrides, timeout_s):
-                Starter(self.compose, self.daemon, [*own, *overrides], self.project, self.me, needs).run(timeout_s)
+            case StartServices():
+                self._start(step)
             case RecordVersion():
                 with locked(self.daemon.address):
                     self.files.record_version(self.project.name)
@@ -93,6 +93,18 @@ class Runner:
                 await_services(self.daemon, self.project, services, timeout_s)
             case _:
                 assert_never(step)
+
+    def _start(self, step: StartServices) -> None:
+        project, files = self.project, [*self.files.own, *step.overrides]
+        jobs = (name for name in project.services if step.records_jobs and project.is_job(name))
+        releases = {name: self.files.release_of(project.services[name].image) for name in jobs}
+
+        def record(services: Collection[str]) -> None:
+            if started := {name: releases[name] for name in services if name in releases}:
+                with locked(self.daemon.address):
+                    self.files.record_jobs(project.name, started)
+
+        Starter(self.compose, self.daemon, files, project, self.me, step.needs, releases, record).run(step.timeout_s)
 
     def _pull(self, step: PullImages) -> None:
         # Under the policy `missing`, Compose would keep a tag that this host already has.

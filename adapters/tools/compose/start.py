@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
@@ -11,10 +11,19 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.polling import polls
 from adapters.tools.compose import agent
-from adapters.tools.compose.dependencies import Needs, blocked_by, has_completed, is_up_to_date, with_dependencies
+from adapters.tools.compose.dependencies import (
+    Need,
+    Needs,
+    blocked_by,
+    has_completed,
+    is_up_to_date,
+    order_of_hosts,
+    with_dependencies,
+)
 from adapters.tools.compose.engine import Compose, Daemon
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.readiness import Progress, verdict_of
+from core.compose.job_releases import Release
 
 POLL_S = 0.5
 
@@ -29,41 +38,51 @@ class Starter:
     project: Project
     me: str
     needs: Needs
+    releases: Mapping[str, Release]
+    """This host's release of each job of the project."""
+    on_started: Callable[[Collection[str]], None]
+    """It is called with the services that have been started with this release, or already had its settings."""
 
     def run(self, timeout_s: int) -> None:
         """Start the services. Only the time of waiting counts towards the timeout. Raises: Failure."""
         pending, waited_s, shown = list(self.needs), 0.0, ""
         if blocked := self._blocked(pending, is_late=False):
             up_to_date = self._up_to_date(blocked)
+            self.on_started(up_to_date)
             pending = [name for name in pending if name not in up_to_date]
         while pending:
             blocked = self._blocked(pending, is_late=waited_s >= timeout_s)
             if ready := [name for name in pending if name not in blocked]:
                 self._up(ready)
+                self.on_started(ready)
                 pending = list(blocked)
                 continue
             text = listed(need for needs in blocked.values() for need in needs)
+            order = order_of_hosts((need for needs in blocked.values() for need in needs.values()), self.me)
             if waited_s >= timeout_s:
+                advice = order or "Run 'weave compose-up' there, with the same files, and then here again"
                 raise Failure(
-                    f"{listed(pending)} not started: waited {timeout_s} s for {text}. Run 'weave compose-up' there, "
-                    "and then here again; 'docker compose up -d' starts without waiting"
+                    f"{listed(pending)} not started: waited {timeout_s} s for {text}. {advice}; "
+                    "'docker compose up -d' starts without waiting"
                 )
             if text != shown:
                 print_stderr(f"{listed(pending)}: waiting for {text}; you can interrupt this, and repeat it later")
+                if order:
+                    print_stderr(order)
             time.sleep(POLL_S)
             waited_s, shown = waited_s + POLL_S, text
 
-    def _blocked(self, pending: Sequence[str], *, is_late: bool) -> dict[str, list[str]]:
-        """Describe what each blocked service waits for."""
+    def _blocked(self, pending: Sequence[str], *, is_late: bool) -> dict[str, dict[str, Need]]:
+        """Return what each blocked service waits for, by its description."""
         if not any(self.needs.values()):
             return {}
         try:
-            replicas, suffix = agent.replicas_with_jobs(self.project.name, self.me), ""
+            replicas, suffix = agent.replicas_with_jobs(self.project.name, self.me, self.releases), ""
         except AgentError as error:
             # The agent may be restarting.
             replicas, suffix = {}, f", which is unknown because {error}"
         blocked = blocked_by(self.project, self.needs, pending, replicas, is_late=is_late)
-        return {name: [need.describe(replicas) + suffix for need in needs] for name, needs in blocked.items()}
+        return {name: {need.describe(replicas) + suffix: need for need in needs} for name, needs in blocked.items()}
 
     def _up_to_date(self, services: Collection[str]) -> list[str]:
         project = self.project

@@ -138,6 +138,8 @@ class StartServices:
     """By service."""
     overrides: Sequence[str]
     timeout_s: int
+    records_jobs: bool = True
+    """Other hosts learn the release of each job as soon as it has started."""
 
     def __str__(self) -> str:
         awaited = listed(f"{need.service} on {listed(need.hosts)}" for needs in self.needs.values() for need in needs)
