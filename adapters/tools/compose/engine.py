@@ -25,7 +25,7 @@ from adapters.tools.compose.config import ComposeError, Fields, read_config
 from adapters.tools.compose.project import Project, unescaped
 from adapters.tools.compose.situation import DockerNetwork, Image
 from adapters.tools.compose.slow_paths import real_paths
-from core.defaults import COMPOSE_PROJECT
+from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT
 
 OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
 WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
@@ -121,7 +121,7 @@ class Daemon:
 
     def networks(self) -> dict[str, DockerNetwork]:
         """Return all networks by name."""
-        return {it["Name"]: DockerNetwork(it["Id"], it["Driver"], options_of(it)) for it in self._get("/networks")}
+        return {it["Name"]: _network(it) for it in self._get("/networks")}
 
     def network_details(self, name: str) -> Json:
         """Return what `docker network inspect` shows; empty if the network does not exist."""
@@ -187,6 +187,11 @@ def parse_image(fields: Json) -> Image:
     volumes = (fields.get("Config") or {}).get("Volumes") or ()
     layers = (fields.get("RootFS") or {}).get("Layers") or ()
     return Image(fields["Id"], tuple(map(os.path.normpath, volumes)), tuple(layers))
+
+
+def _network(fields: Json) -> DockerNetwork:
+    key = (fields.get("Labels") or {}).get(f"{COMPOSE_PREFIX}network", "")
+    return DockerNetwork(fields["Id"], fields["Driver"], options_of(fields), key)
 
 
 def run(*command: str, is_shown: bool = False, stdin: str = "", unset: Collection[str] = (), **env: str) -> str:

@@ -71,6 +71,22 @@ def strangers(
             )
 
 
+def foreign(
+    project: Project, services: Collection[str], old_networks: Collection[str], situation: Situation
+) -> Iterator[str]:
+    """Yield why Compose would reject a network that these services use: something else has created it."""
+    for key, network in project.networks.items():
+        existing = situation.networks.get(network.name)
+        if not existing or network.is_external or network.name in old_networks or existing.compose_key in (None, key):
+            continue
+        if any(member in services for member in project.members(key)):
+            yield (
+                f"the network {network.name} exists on this host, but {project.name} has not created it, so Compose "
+                f"would fail: declare it with 'external: true' in the Compose file on all hosts, or, if nothing uses "
+                f"it, remove it: docker network rm {shlex.quote(network.name)}"
+            )
+
+
 def dropped_settings(project: Project, situation: Situation) -> Iterator[str]:
     """Yield `SETTING of the network KEY` for what `weave.yaml` has now, but neither we nor the user's files set."""
     for key, fields in situation.stored_networks.items():
