@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,7 +36,8 @@ def atomic_update(
     written = {file: data for file, data in contents.items() if data is not None}
     try:
         for file, data in written.items():
-            _write(temporary_name(file), data, mode, (access or {}).get(file))
+            with naming(file):
+                _write(temporary_name(file), data, mode, (access or {}).get(file))
         for file in written:
             temporary_name(file).replace(file)
     finally:
@@ -46,6 +48,16 @@ def atomic_update(
             file.unlink(missing_ok=True)
     for directory in dict.fromkeys(file.parent for file in contents):
         sync_directory(directory)
+
+
+@contextmanager
+def naming(file: Path) -> Iterator[None]:
+    """Add a file's name to an OSError that has none, as that of a write to a full disk."""
+    try:
+        yield
+    except OSError as error:
+        error.filename = error.filename or str(file)
+        raise
 
 
 def temporary_name(file: Path) -> Path:

@@ -15,7 +15,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import BinaryIO
 
-from adapters.shared.atomic_file import atomic_update
+from adapters.shared.atomic_file import atomic_update, naming
 from adapters.shared.command_line import Failure
 
 
@@ -80,7 +80,7 @@ def _copies(env: Path) -> tuple[Path, Path]:
 
 @contextlib.contextmanager
 def _opened(env: Path) -> Iterator[BinaryIO]:
-    with env.open("r+b") as file:
+    with naming(env), env.open("r+b") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield file
 

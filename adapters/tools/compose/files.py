@@ -24,6 +24,7 @@ from adapters.shared.command_line import Failure
 from adapters.tools.compose import env_file, env_update
 from adapters.tools.compose.config import ComposeError, Fields, read_config, to_yaml
 from adapters.tools.compose.declaration import digest_of
+from adapters.tools.compose.disk_errors import check_not_read_only
 from adapters.tools.compose.engine import GUARD_VARIABLE, Compose, run
 from adapters.tools.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
 from adapters.tools.compose.old_files import has_manual_list, is_manual_placement
@@ -335,6 +336,7 @@ def _check_env(text: str) -> None:
     if path.exists() and not path.is_file():
         raise Failure(f"{ENV} is not a regular file, so it cannot hold COMPOSE_FILE: rename it")
     if path.exists() and _text(path) != text and not (env_update.is_replaceable(path) or os.access(path, os.W_OK)):
+        check_not_read_only(path)
         raise Failure(f"cannot write {path}, which must list the placement: make it writable, or use sudo")
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from adapters.shared.command_line import Failure, print_stderr, warn
+from adapters.tools.compose.disk_errors import check_not_read_only
 from core.defaults import COMPOSE_DIRECTORY
 
 HOST_DIRECTORY = Path(COMPOSE_DIRECTORY)
@@ -40,6 +41,7 @@ def prepare(docker: str) -> None:
 @contextlib.contextmanager
 def locked(docker: str) -> Iterator[bool]:
     """Exclude other runs of `weave compose-up` on this host; yield whether one had to finish first. Raises: Failure."""
+    check_not_read_only(HOST_DIRECTORY)
     prepare(docker)
     if not os.access(HOST_DIRECTORY, os.W_OK):
         raise Failure(f"cannot write to {HOST_DIRECTORY}: run this once with sudo, which opens it to Docker's group")

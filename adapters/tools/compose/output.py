@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, print_stderr, show
 from adapters.tools.compose.config import ComposeError
+from adapters.tools.compose.disk_errors import explain_os_error
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.risks import refusal
 
@@ -20,8 +21,7 @@ def explain(error: Exception) -> str:
     if isinstance(error, ComposeError):
         return f"the project {error}"
     if isinstance(error, OSError):
-        advice = "repeat this command with sudo" if isinstance(error, PermissionError) else "fix that, and repeat this"
-        return f"{error.filename or 'cannot write'}: {error.strerror}; {advice}"
+        return explain_os_error(error)
     return str(error)
 
 

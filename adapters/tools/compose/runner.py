@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import assert_never
 
+from adapters.shared.atomic_file import naming
 from adapters.shared.command_line import Failure, print_stderr
 from adapters.shared.docker import gateway_bridge
 from adapters.shared.docker.networks import NAMED_DRIVER
@@ -149,7 +150,8 @@ class Runner:
         with tempfile.TemporaryDirectory(prefix=".trial-", dir=HOST_DIRECTORY) as directory:
             paths = [Path(directory, f"{index}.yaml") for index in range(len(texts))]
             for path, text in zip(paths, texts, strict=True):
-                path.write_text(text)
+                with naming(HOST_DIRECTORY):
+                    path.write_text(text)
             self.compose.config([*self.files.own, *map(str, paths)])
 
     def _check_driver(self) -> None:
