@@ -78,7 +78,9 @@ def _placement_notes(service: Item) -> str:
     hosts = {"missing": service["MissingOn"], "misplaced": service["MisplacedOn"]}
     notes = "; ".join(f"{what} on {', '.join(names)}" for what, names in hosts.items() if names)
     # The count of replicas already shows that none is ready.
-    return notes or (service["Failure"] if service["Ready"] else "")
+    notes = notes or (service["Failure"] if service["Ready"] else "")
+    images = " and on ".join(", ".join(names) for names in service.get("HostsByImage", ()))
+    return "; ".join(filter(None, (notes, images and f"different images on {images}")))
 
 
 def _dns_names(container: Item) -> Iterable[str]:

@@ -37,7 +37,8 @@ def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tup
             headline, steps = _with_members(evidence, f"the Compose project {what}", members)
             if project := projects.by_name.get(what):
                 verdict, findings = _diagnose(evidence, project, problems[what])
-                headline, steps = verdict or f"{headline}; no problem was found", (*findings, *steps)
+                images = _differing_images(evidence, project)
+                headline, steps = verdict or f"{headline}; no problem was found", (*findings, *images, *steps)
             yield "project", headline, steps
     if members := [item for item in containers if what in (*item.docker_networks, *item.bridges)]:
         subnets = abridged_set(
@@ -89,6 +90,13 @@ def _diagnose(
     advice = findings.pop(first)
     steps = (*([Step(advice, is_main=True)] if advice else ()), *_advised(findings), *coverage)
     return f"{subject} {verdict}: {first.replace(subject, 'it', 1)}", steps
+
+
+def _differing_images(evidence: Evidence, project: ComposeProject) -> Iterator[Step]:
+    """That is no problem during an update, but it also shows an update that has missed a host."""
+    for service in project.services:
+        if hosts := " and on ".join(sorted(abridged_set(map(evidence.of, it)) for it in service.hosts_by_image)):
+            yield Step(f"{service.name} runs different images on {hosts}", is_main=True)
 
 
 def _with_advice(causes: Sequence[Cause], problems: Sequence[ReportedProblem], me: PeerName) -> dict[str, str]:
