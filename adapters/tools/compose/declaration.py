@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import yaml
 
@@ -28,7 +28,14 @@ def declaration_of(project: Project, words: Sequence[str], applied: Applied, con
         jobs=tuple(sorted(filter(project.is_job, services))),
         with_data=tuple(sorted(name for name in applied.data if name in services)),
         networks=tuple(sorted(project.networks[key].name for key in converted if key in project.networks)),
+        external_networks=external_networks(project, applied.here),
     )
+
+
+def external_networks(project: Project, services: Collection[str]) -> tuple[str, ...]:
+    """Return the names of the external networks that some services use."""
+    used = (it for key, it in project.networks.items() if any(name in services for name in project.members(key)))
+    return tuple(sorted(network.name for network in used if network.is_external))
 
 
 def digest_of(text: bytes) -> str:

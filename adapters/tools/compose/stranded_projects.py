@@ -7,6 +7,7 @@ service of another host here, without its data.
 
 from __future__ import annotations
 
+import contextlib
 import re
 import shlex
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.command_line import Failure, print_stderr, warn
 from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.tools.compose import host_directory
+from core.containers.description import Declaration
 
 READABLE = 0o644
 SCRIPT = r"""
@@ -40,7 +42,6 @@ case $settings in
 esac
 unset COMPOSE_FILE
 compose() { docker compose --project-name "$project" "$@"; }
-config=$(compose config)
 enabled=$(compose config --services)
 running=$(docker ps --filter "label=com.docker.compose.project=$project" \
     --filter label=com.docker.compose.oneoff=False --format '{{.Label "com.docker.compose.service"}}')
@@ -76,16 +77,9 @@ create_if_missing() {
     exists "$1" || docker network create "$1"
 }
 
-# Compose prints its configuration in a fixed layout, in which the name of a network is its first key.
-printf '%s\n' "$config" | while IFS= read -r line; do
-    case $line in [!\ ]*) section=$line ;; esac
-    case $section$line in
-        "networks:    name: "*)
-            name=$(printf %s "${line#*: }" | tr -d '"')
-            remove_if_ours "$name" ;;
-        "networks:    external: true") create_if_missing "$name" ;;
-    esac
-done
+created=$(docker network ls --filter "label=com.docker.compose.project=$project" --format '{{.Name}}')
+for name in $created $external_networks; do remove_if_ours "$name"; done
+for name in $external_networks; do create_if_missing "$name"; done
 compose up --detach --force-recreate
 
 # `stop` also covers the services of inactive profiles, but `up` does not.
@@ -127,7 +121,7 @@ def leave_scripts() -> None:
         f"these Compose projects are placed on this host, and cannot start without weavenet: {', '.join(projects)}. "
         "To restart this host's services on Docker's own networks, with their data but without the other hosts, run:"
     )
-    owners = {network: project for project in projects for network in _networks_of(project)}
+    owners = {network: project for project in projects for network in _declaration_of(project).networks}
     for project in projects:
         path, directory = _script_file(project), _directory_of(project)
         try:
@@ -149,6 +143,7 @@ def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> 
         "directory": directory or ".",
         "host_file": str(host_directory.host_file(project)),
         "driver": NAMED_DRIVER,
+        "external_networks": " ".join(_external_networks_of(project, directory)),
         "network_owners": " ".join(f"{network}={owner}" for network, owner in network_owners.items()),
     }
     assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
@@ -184,13 +179,35 @@ def _directory_of(project: str) -> str:
     return "" if applied is None else applied.directory
 
 
-def _networks_of(project: str) -> tuple[str, ...]:
-    """Return the networks that Compose creates for a project; none if its file does not say."""
+def _external_networks_of(project: str, directory: str) -> tuple[str, ...]:
+    """Return the external networks of this host's services. Compose finds them for the file of an earlier release."""
+    if (stored := _declaration_of(project).external_networks) is not None:
+        return stored
+    # These imports are slow.
+    from adapters.tools.compose.declaration import external_networks
+    from adapters.tools.compose.engine import Compose
+    from adapters.tools.compose.survey import read_project
+
+    why = "its directory is unknown"
+    if directory:
+        try:
+            with contextlib.chdir(directory):
+                # Compose reads the placement, which takes the services of other hosts off their networks.
+                placed = read_project(Compose().without(["COMPOSE_FILE"]), ())
+            return external_networks(placed, placed.services)
+        except (Failure, OSError) as error:
+            why = str(error)
+    warn(f"if {project} has external networks, create them with 'docker network create'; cannot list them: {why}")
+    return ()
+
+
+def _declaration_of(project: str) -> Declaration:
+    """Return the first line of a project's file; an empty declaration if it cannot be read."""
     try:
         with host_directory.host_file(project).open("rb") as file:
-            return declaration_line.decode(project, file.readline(declaration_line.LINE_SIZE_MAX + 1)).networks
+            return declaration_line.decode(project, file.readline(declaration_line.LINE_SIZE_MAX + 1))
     except OSError:
-        return ()
+        return Declaration(project)
 
 
 if __name__ == "__main__":
