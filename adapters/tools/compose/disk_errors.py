@@ -24,7 +24,7 @@ def explain_os_error(error: OSError) -> str:
 
 
 def check_not_read_only(path: Path) -> None:
-    """Raise OSError if a path is on a read-only file system, which `os.access` does not tell from missing privileges."""
+    """Raise OSError if a path is on a read-only file system. To `os.access`, that looks like missing privileges."""
     if os.statvfs(next(it for it in (path, *path.parents) if it.exists())).f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), str(path))
 

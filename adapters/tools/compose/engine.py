@@ -9,7 +9,7 @@ import json
 import os
 import re
 import subprocess
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 from urllib.parse import quote
@@ -20,15 +20,18 @@ from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, Json, parse_container
 from adapters.shared.docker.gateway_bridge import options_of
 from adapters.shared.docker.storage import Volume
+from adapters.tools.compose import docker_client
 from adapters.tools.compose.child_output import run_shown
 from adapters.tools.compose.config import ComposeError, Fields, read_config
 from adapters.tools.compose.project import Project, unescaped
 from adapters.tools.compose.situation import DockerNetwork, Image
 from adapters.tools.compose.slow_paths import real_paths
-from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT
+from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT, DOCKER_ADDRESS
 
 OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
 WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
+PLUGIN_S = 120.0
+"""The timeout for changes to networks. Docker may wait a minute for a plugin before it reports the error."""
 GUARD_VARIABLE = "WEAVE_GUARD"
 """Only this command sets it, so a file that requires it makes every other run of Compose fail."""
 
@@ -39,9 +42,10 @@ class Compose:
     def __init__(self) -> None:
         self._unset: Collection[str] = ()
         found = "it is not installed"
-        for self._program in (("docker", "compose"), ("docker-compose",)):
+        plugin = docker_client.compose_plugin()
+        for self._program in (*([(plugin,)] if plugin else []), ("docker", "compose"), ("docker-compose",)):
             with contextlib.suppress(Failure):
-                text = run(*self._program, "version", "--short").strip()
+                self.version = text = run(*self._program, "version", "--short").strip()
                 # Some builds of current versions print `dev`.
                 version = tuple(map(int, re.findall(r"(?:^v?|\.)(\d+)\b", text)[:3])) or WITH_ENDPOINT_OPTIONS
                 self.has_endpoint_options = version >= WITH_ENDPOINT_OPTIONS
@@ -80,13 +84,13 @@ class Compose:
         config = self.config((), "--file=-", stdin=json.dumps({"name": "variables", "services": {"all": service}}))
         return [unescaped(config["services"]["all"]["labels"][name]) for name in names]
 
-    def hashes(self, files: Sequence[str], services: Collection[str]) -> list[str]:
-        """Return the values that the label `config-hash` may have on the containers of unchanged services."""
+    def hashes(self, files: Sequence[str], services: Collection[str]) -> Iterator[list[str]]:
+        """Yield values that the label `config-hash` may have on the containers of unchanged services, in two runs."""
         args = ("config", f"--hash={','.join(services)}", *services)
+        yield self(files, *args, is_shown=False).split()[1::2]
         # Some versions omit `env_file` from the hash that they print, unless it is already resolved.
         resolved = self(files, "config", *services, is_shown=False)
-        outputs = (self(files, *args, is_shown=False), self((), "--file=-", *args, is_shown=False, stdin=resolved))
-        return [word for output in outputs for word in output.split()[1::2]]
+        yield self((), "--file=-", *args, is_shown=False, stdin=resolved).split()[1::2]
 
 
 class DaemonInfo(NamedTuple):
@@ -101,7 +105,8 @@ class Daemon:
 
     def __init__(self) -> None:
         context = ("docker", "context", "inspect", "--format={{.Endpoints.docker.Host}}")
-        self.address = os.environ.get("DOCKER_HOST") or run(*context).strip()
+        default = DOCKER_ADDRESS if docker_client.has_default_context() else ""
+        self.address = os.environ.get("DOCKER_HOST") or default or run(*context).strip()
         # `send_request` refuses a TCP address of another host.
         if not self.address.startswith(("unix://", "tcp://")):
             raise Failure(
@@ -130,7 +135,7 @@ class Daemon:
     def create_network(self, request: Json) -> None:
         """Create a network, given the body of the API request."""
         try:
-            send_request(self.address, "POST", "/networks/create", request, limit_s=TIMEOUT_S)
+            send_request(self.address, "POST", "/networks/create", request, limit_s=PLUGIN_S)
         except DockerError as error:
             raise Failure(f"cannot create the network {request['Name']}: {error}") from error
 
@@ -154,23 +159,30 @@ class Daemon:
 
     def images(self, project: Project) -> dict[str, Image]:
         """Return the image of each service whose image is on this host."""
-        return {name: image for name, service in project.services.items() if (image := self.image(service.image))}
+        images = {name: self.image(name) for name in dict.fromkeys(it.image for it in project.services.values())}
+        return {name: image for name, service in project.services.items() if (image := images[service.image])}
 
     def image(self, reference: str) -> Image | None:
         """Return an image by its name or ID; None if it is not on this host."""
         fields = self._get(f"/images/{reference}/json")
         return parse_image(fields) if fields else None
 
-    def trial_network(self, *options: str) -> DockerNetwork:
+    def trial_network(self, settings: Json) -> DockerNetwork:
         """Create, inspect and remove a network. One that an interrupted command has left is replaced."""
         name = "weave-compose-trial"
         if name in self.networks():
-            self.command("network", "rm", name)
-        self.command("network", "create", *options, name)
+            self._remove_network(name)
+        self.create_network({"Name": name, "CheckDuplicate": True, **settings})
         try:
             return self.networks()[name]
         finally:
-            self.command("network", "rm", name)
+            self._remove_network(name)
+
+    def _remove_network(self, name: str) -> None:
+        try:
+            send_request(self.address, "DELETE", f"/networks/{name}", limit_s=PLUGIN_S)
+        except DockerError as error:
+            raise Failure(f"cannot remove the network {name}: {error}") from error
 
     def _get(self, path: str) -> Any:  # arbitrary JSON
         """Return the response to a query; None if its object does not exist."""

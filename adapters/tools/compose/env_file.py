@@ -22,6 +22,15 @@ def has_list(text: str) -> bool:
     return bool(_assignments(text))
 
 
+def plain_list(text: str) -> str | None:
+    """Return the variable's value if it is assigned once, and literally; None if only Compose can tell."""
+    assignments = _assignments(text)
+    if len(assignments) != 1 or text.count(VARIABLE) != 1:
+        return None
+    literal = re.fullmatch(rf"{VARIABLE}=([\w./:-]+)\n", assignments[0][0], re.ASCII)
+    return literal and literal[1]
+
+
 def with_files(text: str, separator: str, is_removed: Callable[[str], bool], added: Sequence[str]) -> str:
     """Remove entries from the list of files, and append others. The user's quotes, variables and comments stay."""
     if added and not has_list(text):

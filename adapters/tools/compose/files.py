@@ -26,7 +26,7 @@ from adapters.tools.compose.config import ComposeError, Fields, read_config, to_
 from adapters.tools.compose.declaration import digest_of
 from adapters.tools.compose.disk_errors import check_not_read_only
 from adapters.tools.compose.engine import GUARD_VARIABLE, Compose, run
-from adapters.tools.compose.host_directory import HOST_DIRECTORY, SHARED, host_file
+from adapters.tools.compose.host_directory import HOST_DIRECTORY, SHARED, host_file, last_start_file
 from adapters.tools.compose.old_files import has_manual_list, is_manual_placement
 from adapters.tools.compose.stored import (
     APPLIED_KEY,
@@ -46,6 +46,7 @@ ENV, GUARD, OWN_OVERRIDE = Path(".env"), "compose.override.yml", "compose.overri
 MAIN_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 OVERRIDE_NAMES = (GUARD, OWN_OVERRIDE, "docker-compose.override.yml", "docker-compose.override.yaml")
 """In Compose's order of preference. Source: compose-go, cli/options.go."""
+SEPARATOR_VARIABLE = "COMPOSE_PATH_SEPARATOR"
 READABLE = 0o644
 MARK = "# Written by 'weave compose-"
 HEADER = f"""\
@@ -66,7 +67,7 @@ class ProjectFiles:
 
     def __init__(self, compose: Compose) -> None:
         enter_project_directory()
-        value, separator = compose.variables(env_file.VARIABLE, "COMPOSE_PATH_SEPARATOR")
+        value, separator = _list_of_files(compose)
         self._separator = separator or ":"
         entries = list(filter(None, value.split(self._separator)))
         self.stored, self.stored_networks = _read_shared(entries)
@@ -78,7 +79,7 @@ class ProjectFiles:
             self._are_default = own == _default_files()
         self.own = _default_files() if self._are_default else own
         """The user's Compose files."""
-        self._main_text = _text(Path(self.own[0]))
+        self.main_text = _text(Path(self.own[0]))
         directories = (Path(), Path(os.path.relpath(self.own[0])).parent)
         self._guards = list(dict.fromkeys(path / GUARD for path in directories if ".." not in path.parts))
 
@@ -123,12 +124,20 @@ class ProjectFiles:
 
     def save(self, overrides: dict[Path, str]) -> None:
         """Write the overrides, and make Compose read them."""
-        guards = {guard: GUARD_TEXT for guard in self._guards if not os.path.lexists(guard)}
-        added = [*(self.own if self._are_default else ()), *map(str, overrides)]
-        text = self._env_with(added)
+        text = self._env_for(overrides)
         _check_env(text)
-        _write({**guards, **overrides})
+        _write({**self._missing_guards(), **overrides})
         _write_env(text)
+
+    def is_saved(self, overrides: dict[Path, str]) -> bool:
+        """Return whether `save` would change nothing."""
+        has_overrides = all(_text(path) == text and not path.is_symlink() for path, text in overrides.items())
+        return has_overrides and not self._missing_guards() and self._env_for(overrides) == _text(ENV)
+
+    def is_recorded(self, project: str) -> bool:
+        """Return whether `record_version` would change nothing."""
+        declaration = read_declaration(project)
+        return (declaration.file, declaration.digest) == (Path(self.own[0]).name, self._digest)
 
     def record_version(self, project: str) -> None:
         """Put the digest of the main Compose file into the declaration. Hosts may each have their own overrides."""
@@ -151,7 +160,7 @@ class ProjectFiles:
             _write_env(text)
         else:
             _write({ENV: None})
-        _write(dict.fromkeys((*filter(_is_guard, self._guards), SHARED, host_file(project))))
+        _write(dict.fromkeys((*filter(_is_guard, self._guards), SHARED, last_start_file(project), host_file(project))))
 
     def snapshot(self, project: str) -> dict[Path, str | None]:
         """Return the text of each file that `save` may change; None if it does not exist."""
@@ -168,7 +177,13 @@ class ProjectFiles:
 
     @cached_property
     def _digest(self) -> str:
-        return digest_of(self._main_text.encode(errors="surrogateescape"))
+        return digest_of(self.main_text.encode(errors="surrogateescape"))
+
+    def _missing_guards(self) -> dict[Path, str]:
+        return {guard: GUARD_TEXT for guard in self._guards if not os.path.lexists(guard)}
+
+    def _env_for(self, overrides: dict[Path, str]) -> str:
+        return self._env_with([*(self.own if self._are_default else ()), *map(str, overrides)])
 
     def _env_with(self, added: list[str]) -> str:
         return env_file.with_files(
@@ -198,7 +213,10 @@ def read_applied(project: str) -> Applied | None:
     if path.is_symlink() or not path.is_file():
         return None
     try:
-        return parse_applied(_document(path)[APPLIED_KEY], _document(path, guesses_types=True)[APPLIED_KEY])
+        fields = _document(path)[APPLIED_KEY]
+        applied = parse_applied(fields, fields)
+        # Only the keys of a later version need YAML's own types, and parsing is slow.
+        return parse_applied(fields, _document(path, guesses_types=True)[APPLIED_KEY]) if applied.unknown else applied
     except (ComposeError, KeyError, TypeError, ValueError, AttributeError):
         raise Failure(f"{path} is damaged: delete it, and repeat this command") from None
 
@@ -219,6 +237,14 @@ def _write_declaration(declaration: Declaration) -> None:
     if declaration.placement:
         path = host_file(declaration.project)
         _write({path: declaration_line.encode(declaration) + _text(path).partition("\n")[2]})
+
+
+def _list_of_files(compose: Compose) -> list[str]:
+    """Return `COMPOSE_FILE` and its separator, which may be empty."""
+    text, names = _text(ENV), (env_file.VARIABLE, SEPARATOR_VARIABLE)
+    is_set_elsewhere = SEPARATOR_VARIABLE in text or any(name in os.environ for name in names)
+    value = None if is_set_elsewhere else env_file.plain_list(text)
+    return compose.variables(*names) if value is None else [value, ""]
 
 
 def _read_shared(entries: list[str]) -> tuple[Stored, Fields]:

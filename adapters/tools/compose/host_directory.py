@@ -25,6 +25,11 @@ def host_file(project: str) -> Path:
     return HOST_DIRECTORY / f"{project}.yaml"
 
 
+def last_start_file(project: str) -> Path:
+    """Return the path of the cache of `last_start.py`."""
+    return HOST_DIRECTORY / f"{project}.started"
+
+
 def prepare(docker: str) -> None:
     """As root, make the directory writable for the group of Docker's socket. A host without Docker gets none."""
     socket = Path(docker.removeprefix("unix://"))

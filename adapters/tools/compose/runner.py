@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,7 +35,6 @@ from adapters.tools.compose.steps import (
     StopServices,
     WriteFiles,
 )
-from adapters.tools.compose.stored import Contents
 from core.defaults import GATEWAY_NETWORK
 
 
@@ -62,8 +60,8 @@ class Runner:
                 self._pull(step)
             case FetchImages(services):
                 self._fetch(services)
-            case CheckFiles(contents):
-                self._check_files(contents)
+            case CheckFiles():
+                self._check_files(step)
             case CheckDriver():
                 self._check_driver()
             case PrepareGateway(publishers):
@@ -128,9 +126,13 @@ class Runner:
         if builders:
             self.compose(own, "build", *dict.fromkeys(builders.values()))
 
-    def _check_files(self, contents: Contents) -> None:
+    def _check_files(self, step: CheckFiles) -> None:
+        overrides = self.files.overrides(self.project.name, step.contents)
+        if step.precedes_only_up and self.files.is_saved(overrides):
+            # `up` checks the same files, and nothing changes before it.
+            return
         try:
-            self._try_overrides(list(self.files.overrides(self.project.name, contents).values()))
+            self._try_overrides(list(overrides.values()))
         except Failure:
             self._check_access()
             raise
@@ -147,6 +149,9 @@ class Runner:
 
     def _try_overrides(self, texts: Sequence[str]) -> None:
         """Let Compose read some overrides from the directory of the host's file."""
+        # A run that changes nothing does without this slow import.
+        import tempfile
+
         with tempfile.TemporaryDirectory(prefix=".trial-", dir=HOST_DIRECTORY) as directory:
             paths = [Path(directory, f"{index}.yaml") for index in range(len(texts))]
             for path, text in zip(paths, texts, strict=True):
@@ -156,14 +161,14 @@ class Runner:
 
     def _check_driver(self) -> None:
         try:
-            self.daemon.trial_network(f"--driver={NAMED_DRIVER}", f"--ipam-driver={NO_IPAM}")
+            self.daemon.trial_network({"Driver": NAMED_DRIVER, "IPAM": {"Driver": NO_IPAM}})
         except Failure as error:
             raise Failure(f"{error}\nNothing was changed. 'weave doctor' checks the Docker plugin.") from error
 
     def _prepare_gateway(self, publishers: Sequence[str]) -> None:
         daemon = self.daemon
         # The daemon shows its defaults only as the options of a new network.
-        defaults = daemon.trial_network("--config-only").options
+        defaults = daemon.trial_network({"Driver": "bridge", "ConfigOnly": True}).options
         bridge = daemon.network_details(GATEWAY_NETWORK) if gateway_bridge.lost_defaults(defaults, {}) else {}
         lost = gateway_bridge.lost_defaults(defaults, gateway_bridge.options_of(bridge))
         if lost and gateway_bridge.is_replaceable(bridge, is_in_swarm=daemon.info.is_in_swarm):

@@ -47,9 +47,9 @@ class Starter:
         """Start the services. Only the time of waiting counts towards the timeout. Raises: Failure."""
         pending, waited_s, shown = list(self.needs), 0.0, ""
         if blocked := self._blocked(pending, is_late=False):
-            up_to_date = self._up_to_date(blocked)
-            self.on_started(up_to_date)
-            pending = [name for name in pending if name not in up_to_date]
+            current = up_to_date(self.compose, self.daemon, self.files, self.project, blocked)
+            self.on_started(current)
+            pending = [name for name in pending if name not in current]
         while pending:
             blocked = self._blocked(pending, is_late=waited_s >= timeout_s)
             if ready := [name for name in pending if name not in blocked]:
@@ -84,14 +84,6 @@ class Starter:
         blocked = blocked_by(self.project, self.needs, pending, replicas, is_late=is_late)
         return {name: {need.describe(replicas) + suffix: need for need in needs} for name, needs in blocked.items()}
 
-    def _up_to_date(self, services: Collection[str]) -> list[str]:
-        project = self.project
-        containers = [it for it in self.daemon.containers(project.name) if project.service_of(it) in services]
-        if not containers:
-            return []
-        hashes, images = self.compose.hashes(self.files, services), self.daemon.images(project)
-        return [name for name in services if is_up_to_date(project, name, containers, hashes, images.get(name))]
-
     def _up(self, services: Sequence[str]) -> None:
         project = self.project
         needed = with_dependencies(project, services, self.needs)
@@ -105,6 +97,22 @@ class Starter:
         self.compose(self.files, "up", "--no-start", *services)
         rest = (name for name in needed if name not in done)
         self.compose(self.files, "up", "--detach", "--no-deps", "--no-recreate", *rest)
+
+
+def up_to_date(
+    compose: Compose, daemon: Daemon, files: Sequence[str], project: Project, services: Collection[str]
+) -> list[str]:
+    """Return those of some services that run, or have completed, with the settings of these files. Raises: Failure."""
+    containers = [it for it in daemon.containers(project.name) if project.service_of(it) in services]
+    if not containers:
+        return []
+    images, hashes, current = daemon.images(project), list[str](), list[str]()
+    for further in compose.hashes(files, services):
+        hashes += further
+        current = [name for name in services if is_up_to_date(project, name, containers, hashes, images.get(name))]
+        if len(current) == len(services):
+            break
+    return current
 
 
 def await_services(daemon: Daemon, project: Project, services: Sequence[str], timeout_s: int) -> None:

@@ -40,6 +40,8 @@ class CheckFiles:
     """Let Compose validate the new files, without writing them."""
 
     contents: Contents
+    precedes_only_up: bool = False
+    """The plan runs `up`, and changes no container or network before that."""
 
     def __str__(self) -> str:
         return "check that Compose accepts the placement"

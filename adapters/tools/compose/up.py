@@ -8,20 +8,23 @@ when needed, because that is slow.
 
 from __future__ import annotations
 
+import gc
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
 from adapters.command.arguments import Arguments
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import print_stderr, show
-from adapters.tools.compose import agent
+from adapters.shared.docker.container import DockerContainer
+from adapters.tools.compose import agent, last_start, unchanged
 from adapters.tools.compose.engine import Compose
 from adapters.tools.compose.files import read_applied
 from adapters.tools.compose.host_directory import SHARED, locked
 from adapters.tools.compose.output import ERRORS, announce, explain, note, show_dry_run, show_lines
 from adapters.tools.compose.plan import TIMEOUT_S, Plan, Request, refuse_risks, summary
 from adapters.tools.compose.situation import Situation
+from adapters.tools.compose.steps import AwaitServices
 from adapters.tools.compose.workspace import Workspace
 from core.compose.newest_placement import hosts_in
 from core.formats.numbers import whole_number
@@ -79,6 +82,8 @@ def _send(parsed: Arguments, timeout_s: int, command_line: str) -> None:
 
 
 def _run_here(parsed: Arguments, timeout_s: int) -> None:
+    # Collecting the imported modules at the exit would take a tenth of a run that changes nothing.
+    gc.freeze()
     compose = Compose()
     request = Request(
         parsed.operands,
@@ -106,7 +111,9 @@ def _await_publication(plan: Plan, situation: Situation) -> None:
     except AgentError as error:
         why = str(error)
     if why:
-        note(f"the agent has not published the placement ({why}), so pass it on the other hosts: {shlex.join(own.words)}")
+        note(
+            f"the agent has not published the placement ({why}), so pass it on the other hosts: {shlex.join(own.words)}"
+        )
 
 
 class _Command:
@@ -118,16 +125,23 @@ class _Command:
         workspace = self._workspace
         if self._is_dry_run:
             plan, situation = workspace.plan_up(self._request)
-            show_dry_run(plan, workspace.files.notes(), plan.steps)
+            if lines := unchanged.before_run(workspace, plan, situation):
+                announce(plan, workspace.files.notes())
+            else:
+                show_dry_run(plan, workspace.files.notes(), plan.steps)
             # A dry run publishes nothing that other hosts could follow.
-            show_lines(summary(replace(plan, followers=()), situation, self._request))
+            show_lines((*summary(replace(plan, followers=()), situation, self._request), *lines))
             return
+        files = workspace.files.snapshot(workspace.project.name)
         plan, situation = self._apply(workspace.plan_up, workspace.files.notes())
         show_lines(summary(plan, situation, self._request))
         try:
-            workspace.runner(situation).run(plan.starts)
+            containers = self._start(plan, situation)
         finally:
             _await_publication(plan, situation)
+        if workspace.files.snapshot(workspace.project.name) == files:
+            show_lines(unchanged.after_run(workspace.project, situation.containers, containers))
+        workspace.runner(situation).run(step for step in plan.starts if isinstance(step, AwaitServices))
 
     def undo(self) -> None:
         name = self._workspace.project.name
@@ -138,6 +152,18 @@ class _Command:
                 return
             self._apply(self._workspace.plan_undo, ())
         show(f"{name} has no placement on this host, and uses the networks that its own files define.\n")
+
+    def _start(self, plan: Plan, situation: Situation) -> Sequence[DockerContainer]:
+        """Execute the `starts` except for the final wait, and return the project's containers."""
+        workspace, start = self._workspace, plan.start
+        is_intact = all(isinstance(step, unchanged.IDEMPOTENT) for step in plan.changes)
+        if start is not None and is_intact and last_start.is_current(workspace, start.needs, situation):
+            return situation.containers
+        workspace.runner(situation).run(step for step in plan.starts if not isinstance(step, AwaitServices))
+        containers = workspace.daemon.containers(workspace.project.name)
+        if start is not None:
+            last_start.remember(workspace, start.needs, containers)
+        return containers
 
     def _apply(self, make_plan: Planner, file_notes: Iterable[str]) -> tuple[Plan, Situation]:
         """Execute all steps but the `starts`, and return the plan that has them."""
