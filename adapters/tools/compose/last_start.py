@@ -67,6 +67,6 @@ def _digest(workspace: Workspace, services: Collection[str], containers: Sequenc
         workspace.files.main_text,
         list(workspace.files.snapshot(project.name).values()),
         sorted(services),
-        sorted((it.id, it.name, sorted(end.network_id for end in it.networks.values())) for it in own),
+        sorted((it.id, it.state.status, sorted(end.network_id for end in it.networks.values())) for it in own),
     )
     return hashlib.sha256(json.dumps(inputs).encode()).hexdigest().encode()

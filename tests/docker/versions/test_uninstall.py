@@ -45,7 +45,7 @@ def test_projects_keep_their_data_and_start_after_a_reboot(launched: Pair) -> No
     for text in (*expected, "the export orders", "shop in /var/lib/shop", "blog_default, proxy, shop_default"):
         assert text in preview()
     assert here(CHECK) == "named\nanonymous"
-    assert here("ls /var/lib/weave-compose") == "blog.yaml\nshop.yaml"
+    assert here("ls /var/lib/weave-compose") == "blog.started\nblog.yaml\nshop.started\nshop.yaml"
 
     here.host("sh", "-ec", procedure())
     eventually(lambda: "shop-db-1" not in other("weave ls") and "unreachable" not in other("weave doctor || :"))

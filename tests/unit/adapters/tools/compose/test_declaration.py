@@ -25,6 +25,7 @@ def test_a_declaration_has_names_but_no_paths_or_values() -> None:
         jobs=("job",),
         with_data=("db",),
         networks=("shop_default",),
+        external_networks=(),
     )
 
 

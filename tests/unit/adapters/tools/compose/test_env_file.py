@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.tools.compose.env_file import with_files
+from adapters.tools.compose.env_file import plain_list, with_files
 
 EDITS = {
     "": "COMPOSE_FILE=ours\n",
@@ -27,3 +27,19 @@ def test_an_edit_can_be_repeated_and_undone(before: str) -> None:
     assert with_files(before, ":", "ours".__eq__, ["ours"]) == after
     assert with_files(after, ":", "ours".__eq__, ["ours"]) == after
     assert with_files(after, ":", "ours".__eq__, []) in (before, f"{before}\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("WORD=a\nCOMPOSE_FILE=compose.yaml:/var/a-b_c.yaml\n", "compose.yaml:/var/a-b_c.yaml"),
+        ("COMPOSE_FILE=$BASE:weave.yaml\n", None),
+        ("COMPOSE_FILE='a.yaml'\n", None),
+        ("COMPOSE_FILE=a.yaml # the main one\n", None),
+        ("COMPOSE_FILE=a.yaml\nCOMPOSE_FILE=b.yaml\n", None),
+        ('WORD="a\nCOMPOSE_FILE=a.yaml\n"\n', None),
+        ("", None),
+    ],
+)
+def test_only_a_literal_list_is_read_without_compose(text: str, expected: str | None) -> None:
+    assert plain_list(text) == expected

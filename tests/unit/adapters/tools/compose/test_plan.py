@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
 import pytest
@@ -314,3 +315,19 @@ def test_other_hosts_are_not_told_to_apply_a_placement_that_may_be_outdated(
 def test_first_run_after_a_file_without_records_of_data_writes_them() -> None:
     applied = plan("", **VOLUME_HERE, **after_0_10("a")).contents.applied
     assert list(applied_fields(applied)["data"]) == ["db"]
+
+
+@pytest.mark.parametrize(
+    ("words", "driver", "key", "is_refused"),
+    [
+        ("a", "weavenet", "", True),
+        ("a", "weavenet", "other", True),
+        ("a", "weavenet", "default", False),
+        ("a", "bridge", "", False),
+        ("a= b", "weavenet", "", False),
+    ],
+)
+def test_a_network_that_compose_would_reject_is_refused(words: str, driver: str, key: str, is_refused: bool) -> None:
+    networks = {"shop_default": DockerNetwork("old", driver, {}, key)}
+    with pytest.raises(Failure, match="'external: true'") if is_refused else contextlib.nullcontext():
+        plan(words, networks=networks)

@@ -10,15 +10,18 @@ from pathlib import Path
 
 import pytest
 
+from adapters.shared import declaration_line
 from adapters.tools.compose import files, host_directory, stranded_projects
 from adapters.tools.compose.config import to_yaml
 from adapters.tools.compose.stored import APPLIED_KEY, Applied, applied_fields
+from core.containers.description import Declaration
 
 DOCKER = """echo "$*" >>"$(dirname "$0")/calls"
 case $* in
-    *config) printf 'name: shop\\nnetworks:\\n  default:\\n    name: shop_default\\n'
-        printf '  proxy:\\n    name: "80"\\n    external: true\\n'
-        printf 'volumes:\\n  data:\\n    name: data\\n    external: true\\n' ;;
+    *"version --short") echo 2.40.0 ;;
+    *--format=json) echo '{"name": "shop", "services": {"db": {"networks": {"proxy": null}}}, "networks":
+        {"proxy": {"name": "80", "external": true}, "unused": {"name": "81", "external": true}}}' ;;
+    "network ls"*=shop*) echo shop_default ;;
     *"config --services") printf 'db\\nweb\\n' ;;
     ps*) cat "$(dirname "$0")/running" 2>/dev/null || : ;;
     *Driver*shop_default) echo weavenet ;;
@@ -33,21 +36,28 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     directory = tmp_path / "anna's shop"
     directory.mkdir()
     applied = Applied("home", {"db": ["home"]}, {}, {}, str(directory))
-    (tmp_path / "shop.yaml").write_text(to_yaml({APPLIED_KEY: applied_fields(applied)}))
+    (tmp_path / "shop.yaml").write_text(
+        declaration_line.encode(Declaration("shop", external_networks=("80",)))
+        + to_yaml({APPLIED_KEY: applied_fields(applied)})
+    )
     (directory / ".env").write_text(f"WORD=secret\nCOMPOSE_FILE=compose.yaml:weave.yaml:{tmp_path}/shop.yaml\n")
     return directory
 
 
-def run_script(directory: Path, *, is_agent_running: bool) -> int:
+def install_programs(directory: Path, *, is_agent_running: bool) -> None:
     for name, body in (("weave", f"exit {int(not is_agent_running)}"), ("docker", DOCKER)):
         (directory / name).write_text(f"#!/bin/sh\n{body}\n")
         (directory / name).chmod(0o755)
+
+
+def run_script(directory: Path, *, is_agent_running: bool) -> int:
+    install_programs(directory, is_agent_running=is_agent_running)
     return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
 
 
 def changes(directory: Path) -> list[str]:
     calls = (directory / "calls").read_text().splitlines()
-    return [call for call in calls if not {"inspect", "config", "ps"} & set(call.split())]
+    return [call for call in calls if not {"inspect", "config", "ps", "ls", "version"} & set(call.split())]
 
 
 def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
@@ -69,6 +79,23 @@ def test_the_script_keeps_the_hosts_file_and_is_offered_until_it_has_run(
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.parametrize("has_docker", [True, False])
+def test_compose_lists_the_external_networks_that_the_file_of_an_earlier_release_lacks(
+    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], has_docker: bool
+) -> None:
+    file = tmp_path / "shop.yaml"
+    file.write_text(file.read_text().replace(', "external_networks": ["80"]', ""))
+    if has_docker:
+        install_programs(tmp_path, is_agent_running=False)
+    (tmp_path / "dirname").symlink_to("/usr/bin/dirname")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    stranded_projects.leave_scripts()
+    assert ("if shop has external networks" in capsys.readouterr().err) != has_docker
+    assert run_script(tmp_path, is_agent_running=False) == 0
+    networks = [call for call in changes(tmp_path) if call.startswith("network")]
+    assert networks == ["network rm shop_default", *["network create 80"] * has_docker]
+
+
 def test_the_script_restarts_a_running_service_of_a_profile(project: Path, tmp_path: Path) -> None:
     (tmp_path / "running").write_text("db\nadmin\nadmin\n")
     stranded_projects.leave_scripts()
@@ -81,10 +108,9 @@ def test_the_script_restarts_a_running_service_of_a_profile(project: Path, tmp_p
 
 @pytest.mark.parametrize("is_cycle", [False, True])
 def test_the_script_first_runs_that_of_the_project_whose_network_it_needs(
-    project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_cycle: bool
+    project: Path, tmp_path: Path, is_cycle: bool
 ) -> None:
-    (tmp_path / "web.yaml").touch()
-    monkeypatch.setattr(stranded_projects, "_networks_of", lambda name: ("80",) if name == "web" else ())
+    (tmp_path / "web.yaml").write_text(declaration_line.encode(Declaration("web", networks=("80",))))
     stranded_projects.leave_scripts()
     (tmp_path / "web.sh").write_text(f"sh {tmp_path}/shop.sh" if is_cycle else "docker start web")
     assert run_script(tmp_path, is_agent_running=False) == int(is_cycle)

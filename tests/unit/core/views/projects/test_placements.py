@@ -44,4 +44,4 @@ def test_service_that_the_current_hosts_leave_to_each_other_is_expected_on_both(
 def test_declaration_of_the_predecessor_counts_if_there_is_no_other() -> None:
     alone = placements({SUCCESSOR: record("home", "home=", (PREDECESSOR,)), PREDECESSOR: record("home", "home=db")})
     assert alone.expected == {"db": [PREDECESSOR]}
-    assert [it.peer for it in alone.ranked(())] == [PREDECESSOR]
+    assert [it.peer for it in alone.ranked((), bool, lambda *_: "")] == [PREDECESSOR]
