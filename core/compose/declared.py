@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
-from typing import TYPE_CHECKING
 
+from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key, read_project_key
 from core.facts.types import PeerRecord, ProjectRecord
 from core.types import PeerName
-
-if TYPE_CHECKING:
-    # `weave compose-up` imports this module, and that one would double the time of its imports.
-    from core.context import Context
 
 
 def project_records(facts: FactIndex, hosts: Collection[PeerName]) -> dict[str, dict[PeerName, ProjectRecord]]:

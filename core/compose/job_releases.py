@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from core.containers.description import Declaration
 from core.containers.images import image_digest, tag_digest
-from core.facts.types import ProjectRecord
+from core.facts.compose_records import ProjectRecord
 
 
 class Release(NamedTuple):

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from core.compose.claims import GENERATION_MAX
-from core.facts.types import ProjectRecord
+from core.facts.compose_records import ProjectRecord
 
 SERIAL_MAX = GENERATION_MAX
 Words = Sequence[str]

@@ -12,7 +12,7 @@ from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Placement
 from core.compose.newest_placement import Newer, Obstacle, PlacementOrder
 from core.containers.description import Declaration
-from core.facts.types import ProjectRecord
+from core.facts.compose_records import ProjectRecord
 
 OUTDATED = (Obstacle.DISCONNECTED, Obstacle.NOT_NAMED, Obstacle.RENAMED)
 """With these, the arguments are not safe to paste."""

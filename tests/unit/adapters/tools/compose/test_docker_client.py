@@ -60,7 +60,7 @@ def test_a_context_of_the_shell_and_a_snap_are_left_to_the_client(
     assert docker_client.compose_plugin() is None
 
 
-def test_the_command_does_not_import_the_agents_events() -> None:
+def test_the_command_imports_neither_the_agents_events_nor_the_whole_schema() -> None:
     program = "import sys, adapters.tools.compose.up; print(*sys.modules)"
     loaded = subprocess.check_output((sys.executable, "-c", program), text=True, timeout=SLOW_TIMEOUT_S).split()
-    assert not {"asyncio", "core.effects", "core.events"} & set(loaded)
+    assert not {"asyncio", "core.events", "core.facts.types"} & set(loaded)
