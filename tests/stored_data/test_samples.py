@@ -160,7 +160,8 @@ def test_compose_up_reads_the_files_of_a_project(
 ) -> None:
     monkeypatch.chdir(root / PROJECT)
     monkeypatch.setenv("PWD", str(root / PROJECT))
-    listed = Path(".env").read_text().strip().removeprefix("COMPOSE_FILE=").replace("/var/lib/", f"{root}/var/lib/")
+    Path(".env").write_text(Path(".env").read_text().replace("/var/lib/", f"{root}/var/lib/"))
+    listed = Path(".env").read_text().strip().removeprefix("COMPOSE_FILE=")
     files = project_files.ProjectFiles(SimpleNamespace(variables=lambda *_: [listed, ""]))
     assert files.own == ["compose.yaml"]
     assert files.stored_networks["default"]["driver"] == "weavenet"
