@@ -75,7 +75,7 @@ def test_a_project_of_the_previous_release_keeps_running_and_survives_a_rename_a
     a, b = on_both(pair, "mixed", services, volumes={"data": {}})
     for directory in (a, b):
         install_previous(directory.host, PREVIOUS)
-        directory(f"{OLD_WEAVE} compose-up $A=db,proxy $B=proxy,api")
+        directory(f"{OLD_WEAVE} compose-up --force $A=db,proxy $B=proxy,api")
     a("docker exec mixed-db-1 sh -c 'echo orders >/data/rows'")
     containers = [directory("docker ps -q") for directory in (a, b)]
 
