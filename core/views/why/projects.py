@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from core.containers.description import READY
 from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
-from core.types import PeerName
+from core.types import PeerName, address_text
 from core.views.paths.known_containers import KnownContainer, known_containers
 from core.views.problem_list import all_problems
 from core.views.projects.types import Cause, ComposeProject, Projects
@@ -146,10 +146,14 @@ def _with_members(evidence: Evidence, subject: str, members: Sequence[KnownConta
         members, key=lambda it: (bool(it.interfaces) and shown_state(evidence, it.peer, it.record) == READY, it.name)
     )
     steps = tuple(Step(_summary(evidence, item), is_main=True) for item in problems_first)
-    return f"{subject} has containers on {abridged_set(evidence.of(item.peer) for item in members)}", steps
+    hosts = abridged_set(evidence.of(item.peer) for item in members if item.is_container)
+    return f"{subject} has containers on {hosts or 'no host'}", steps
 
 
 def _summary(evidence: Evidence, item: KnownContainer) -> str:
+    if not item.is_container:
+        addresses = (f"{address_text(cidr.address)} ({name})" for cidr, name in item.interfaces.items())
+        return f"{item.name} has {abridged_set(addresses)}"
     is_member = item.record or item.interfaces
     state = shown_state(evidence, item.peer, item.record) if is_member else "not on a network that spans hosts"
     networks = ", ".join((*item.docker_networks, *(f"local bridge {name}" for name in item.bridges)))
