@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 
-from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key, read_project_key
 from core.facts.types import PeerRecord, ProjectRecord
