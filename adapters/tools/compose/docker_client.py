@@ -23,7 +23,8 @@ def compose_plugin() -> str | None:
     settings = _settings()
     if settings is None or settings.get("cliPluginsExtraDirs"):
         return None
-    candidates = (Path(path, "docker-compose") for path in (_directory() / "cli-plugins", *SYSTEM_PLUGINS))
+    directories = (_directory() / "cli-plugins", *map(Path, SYSTEM_PLUGINS))
+    candidates = (directory / "docker-compose" for directory in directories)
     return next((str(path.absolute()) for path in candidates if os.path.lexists(path)), None)
 
 
