@@ -26,7 +26,7 @@ REMEMBERED_MAX = 4096
 
 @dataclass(frozen=True, slots=True)
 class _Emptiness:
-    """When a path was last seen without files."""
+    """When a path was last seen without its files."""
 
     directory: str
     """Empty if the path did not exist."""
@@ -57,6 +57,8 @@ class StorageWatch:
         self._paths: dict[str, Sighting] = {}
         """Without those that hang, or cannot be read."""
         self._emptiness: dict[str, _Emptiness] = {}
+        self._unwatched: dict[str, str] = {}
+        """The directory that each path was, if it was last read while Docker was not connected."""
 
     @property
     def has_volumes(self) -> bool:
@@ -98,6 +100,7 @@ class StorageWatch:
     def watch_only(self, paths: Collection[str]) -> None:
         """Forget all other paths."""
         self._paths = {path: it for path, it in self._paths.items() if path in paths}
+        self._unwatched = {path: it for path, it in self._unwatched.items() if path in paths}
         self._emptiness = {path: it for path, it in self._emptiness.items() if path in paths}
 
     def has_files(self, path: str) -> bool:
@@ -105,7 +108,7 @@ class StorageWatch:
         return path in self._paths and self._paths[path].is_present
 
     def former_directory(self, path: str) -> str:
-        """Return the empty directory that a path was, if it has since become another one with files."""
+        """Return the directory that stood in for a path, if it has since become another one with files."""
         emptiness = self._emptiness.get(path)
         if emptiness is None or not self.has_files(path):
             return ""
@@ -127,6 +130,9 @@ class StorageWatch:
     def path_seen(self, sighting: Sighting) -> None:
         """Record the state of a path."""
         path, emptiness = sighting.source, self._emptiness.get(sighting.source)
+        before = self._unwatched.pop(path, "")
+        if not self.has_volumes:
+            self._unwatched[path] = sighting.directory
         if not sighting.is_present:
             self._emptiness[path] = _Emptiness(sighting.directory, is_unwatched=not self.has_volumes)
         elif emptiness is not None and emptiness.is_unwatched:
@@ -134,6 +140,9 @@ class StorageWatch:
             if not emptiness.directory:
                 self._emptiness[path] = replace(emptiness, directory=sighting.directory, was_absent=True)
             sighting = replace(sighting, is_new=emptiness.directory in ("", sighting.directory))
+        elif before not in ("", sighting.directory):
+            # A mount point keeps the files that a container has written to it at an earlier boot.
+            self._emptiness[path] = _Emptiness(before, is_unwatched=False)
         self._paths[path] = sighting
 
     def sightings(self, sources: Iterable[str]) -> tuple[Sighting, ...]:

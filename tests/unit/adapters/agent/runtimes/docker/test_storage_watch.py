@@ -97,6 +97,16 @@ def test_a_disk_may_cover_a_directory_that_docker_has_created_unseen() -> None:
     assert watch.former_directory("/d") == storage_watch.ANY_DIRECTORY
 
 
+@pytest.mark.parametrize(("is_connected", "former"), [(False, "mount point"), (True, "")])
+def test_a_disk_may_cover_the_files_of_an_earlier_boot(is_connected: bool, former: str) -> None:
+    watch = StorageWatch()
+    watch.listed([] if is_connected else None)
+    watch.path_seen(Sighting("/d", True, directory="mount point"))
+    watch.listed([])
+    watch.path_seen(Sighting("/d", True, directory="disk"))
+    assert watch.former_directory("/d") == former
+
+
 def test_a_pruned_volume_was_removed_on_purpose() -> None:
     watch = StorageWatch()
     watch.listed(["kept", "pruned"])
