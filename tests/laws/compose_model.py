@@ -18,19 +18,23 @@ from adapters.tools.compose.stored import Contents, Stored
 from core.defaults import COMPOSE_CONFIG_HASH, COMPOSE_PROJECT, COMPOSE_SERVICE
 
 NETWORK, TARGET = "shop_default", "/data"
-ANONYMOUS = "anonymous"
+ANONYMOUS, READ_ONLY = "anonymous", ":ro"
 Sources = dict[str, str]
-"""A Compose file: what each service mounts. That is a path, a volume's name, `ANONYMOUS`, or nothing."""
+"""A Compose file: what each service mounts. That is a path, a volume's name, `ANONYMOUS`, or nothing.
+
+A path or a name may end with `READ_ONLY`.
+"""
 
 
 def config_of(sources: Sources) -> dict:
     """Return what `docker compose config` prints."""
-    services = {}
-    for name, source in sources.items():
+    services, storage = {}, {name: source.removesuffix(READ_ONLY) for name, source in sources.items()}
+    for name, source in storage.items():
         mount = {"type": "bind" if source.startswith("/") else "volume", "target": TARGET}
+        mount |= {"read_only": True} if sources[name].endswith(READ_ONLY) else {}
         mounts = [mount if source == ANONYMOUS else mount | {"source": source}] if source else []
         services[name] = {"image": "image", "networks": {"default": None}, "volumes": mounts}
-    names = (source for source in sources.values() if source not in ("", ANONYMOUS) and not source.startswith("/"))
+    names = (source for source in storage.values() if source not in ("", ANONYMOUS) and not source.startswith("/"))
     volumes = {name: {"name": name} for name in names}
     return {"name": "shop", "services": services, "networks": {"default": {"name": NETWORK}}, "volumes": volumes}
 
@@ -43,6 +47,10 @@ class Container:
     """The path or the volume."""
     network_id: str
     is_running: bool = False
+
+    @property
+    def is_writer(self) -> bool:
+        return bool(self.source) and not self.source.endswith(READ_ONLY)
 
 
 @dataclass
@@ -93,7 +101,7 @@ class ModelHost:
             self._stop(services)
         else:
             assert verb == "rm"
-            for container in map(self.by_service.pop, services):
+            for container in map(self._remove, services):
                 assert not container.is_running
                 if container.source == ANONYMOUS and {"-v", "--volumes"} & set(options):
                     self.volumes.remove(container.storage)
@@ -107,7 +115,8 @@ class ModelHost:
         if verb == "stop":
             self._stop(services)
         elif verb == "down":
-            self.by_service = {name: it for name, it in self.by_service.items() if name not in self.sources}
+            for name in [name for name in self.by_service if name in self.sources]:
+                self._remove(name)
             self.network = self.network if any(it.is_running for it in self.by_service.values()) else None
         else:
             assert verb == "up"
@@ -123,30 +132,43 @@ class ModelHost:
     def _up(self, service: str, options: Sequence[str]) -> None:
         source, old = self.sources[service], self.by_service.get(service)
         if old is None or old.source != source or "--force-recreate" in options:
-            storage = source
+            storage = source.removesuffix(READ_ONLY)
             if source == ANONYMOUS:
                 storage = old.storage if old and old.source == ANONYMOUS else f"{next(self._numbers):064x}"
-            if storage and not storage.startswith("/"):
-                self.volumes.add(storage)
-            self.by_service[service] = Container(source, storage, self.network.id)
+            self._create(service, storage)
+        if "--no-start" not in options and not self.by_service[service].is_running:
+            self._start(service)
+
+    def _create(self, service: str, storage: str) -> None:
+        if storage and not storage.startswith("/"):
+            self.volumes.add(storage)
+        self.by_service[service] = Container(self.sources[service], storage, self.network.id)
+
+    def _start(self, service: str) -> None:
         container = self.by_service[service]
-        if "--no-start" not in options and not container.is_running:
-            self.on_start(self, service)
-            container.is_running = True
-            if source.startswith("/"):
-                self.paths_with_files.add(source)
+        self.on_start(self, service)
+        container.is_running = True
+        if container.storage.startswith("/") and container.is_writer:
+            self.paths_with_files.add(container.storage)
+
+    def _remove(self, service: str) -> Container:
+        return self.by_service.pop(service)
 
     def _inspect(self, service: str, container: Container) -> DockerContainer:
+        return parse_container(self._document(service, container))
+
+    def _document(self, service: str, container: Container) -> dict:
         storage = container.storage
         mount = {"Type": "bind", "Source": storage} if storage.startswith("/") else {"Type": "volume", "Name": storage}
-        document = {
+        return {
             "Name": f"/shop-{service}-1",
             "State": {"Running": container.is_running},
             "Config": {"Labels": {COMPOSE_PROJECT: "shop", COMPOSE_SERVICE: service, COMPOSE_CONFIG_HASH: "1"}},
             "NetworkSettings": {"Networks": {NETWORK: {"NetworkID": container.network_id}}},
-            "Mounts": [mount | {"Destination": TARGET, "Driver": "local", "RW": True}] if storage else [],
+            "Mounts": [mount | {"Destination": TARGET, "Driver": "local", "RW": container.is_writer}]
+            if storage
+            else [],
         }
-        return parse_container(document)
 
 
 def _split(args: Sequence[str]) -> tuple[list[str], list[str]]:

@@ -3,59 +3,108 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import replace
+from typing import NamedTuple
 
 import pytest
 
-from adapters.tools.compose import agent, plan
+from adapters.tools.compose import agent, overlaps, plan
+from core.compose import start_guard, start_rule
+from core.compose.start_rule import Judgement, Verdict
+from core.dns import withheld_names
 from core.views.projects import view
-from tests.laws import compose_operator
-from tests.laws.compose_operator import Broken, Operator
+from tests.laws import compose_commands
+from tests.laws import compose_judge as judge
+from tests.laws.compose_judge import Broken
+from tests.laws.compose_operator import Operator
 
-EMPTY = "the database starts without its data"
-FAULTS_WITHOUT_CLAIMS = {
-    "after down on the former host": (94, r"compose down$"),
-    "after a restore of weavenet's backup": (135, r"with weavenet's backup"),
-    "after the removal of the former host": (55, r"takes the nickname(.|\n)*weave rmpeer"),
-}
-"""For each way in which 0.16.0 started an empty database: a seed that finds it, and what its history must contain."""
+SAMPLE = range(20)
 
 
-def play(seeds: range) -> None:
-    for seed in seeds:
-        Operator(seed).play()
-
-
-def forget_all_claims(monkeypatch: pytest.MonkeyPatch) -> None:
+def without_claims(monkeypatch: pytest.MonkeyPatch) -> None:
     """Leave the command and the views with the evidence of 0.16.0."""
     monkeypatch.setattr(agent, "claims", lambda _project: [])
     monkeypatch.setattr(view, "claims_by_project", lambda _facts: {})
 
 
-@pytest.mark.parametrize("seed", [*range(30), *(seed for seed, _ in FAULTS_WITHOUT_CLAIMS.values())])
-def test_the_database_never_starts_without_its_data_unless_the_operator_types_force(seed: int) -> None:
+def without_the_start_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let every container start, as 0.17.0 does."""
+    monkeypatch.setattr(start_rule, "judge", lambda *_: Judgement())
+
+
+def without_overlaps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let only a shared named volume keep services together, as 0.17.0 does."""
+    monkeypatch.setattr(overlaps, "parted_overlaps", lambda *_: [])
+
+
+def without_withheld_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(withheld_names, "successors", lambda *_: [])
+
+
+def without_restarts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(start_guard.StartGuard, "_is_back", lambda *_: False)
+
+
+def with_an_overeager_rule(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(start_rule.VERDICTS, start_rule.Placed.HERE, (Verdict.TAKEN,) * len(start_rule.Holder))
+
+
+def with_force_in_dry_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    def summary(planned: plan.Plan, situation: object, request: plan.Request) -> object:
+        return plan.summary(planned, situation, replace(request, is_forced=True))
+
+    monkeypatch.setattr(compose_commands, "summary", summary)
+
+
+class Fault(NamedTuple):
+    """What the operator finds if a safeguard is off."""
+
+    cause: Callable[[pytest.MonkeyPatch], None]
+    promise: str
+    history: str
+    """A pattern that the history must contain."""
+    seed: int
+    """A short history with that pattern. A change of the operator's steps needs new seeds."""
+
+
+STARTS, RUNS = judge.STARTS_WITHOUT_DATA, judge.RUNS_WITHOUT_DATA
+FAULTS = {
+    "a move after down": Fault(without_claims, STARTS, r"compose down\n", 93),
+    "a restored backup": Fault(without_claims, STARTS, r"with weavenet's backup", 15),
+    "a replaced host": Fault(without_claims, STARTS, r"takes the nickname.*weave rmpeer", 104),
+    "a lost host boots": Fault(without_the_start_rule, RUNS, r"power off.*--force.*: boot$", 13),
+    "a line returns": Fault(without_the_start_rule, RUNS, r"--force.*the line returns$", 31),
+    "a new service": Fault(without_the_start_rule, STARTS, r"adds queue[^\n]*(\n.: docker compose up)+$", 17),
+    "a unit with -f": Fault(without_the_start_rule, RUNS, r"-f compose.yaml up$", 12),
+    "a missing disk": Fault(without_the_start_rule, STARTS, r"the disk is missing$", 34),
+    "a blank disk": Fault(without_the_start_rule, RUNS, r"the disk is blank$", 26),
+    "a reader elsewhere": Fault(without_overlaps, judge.SEES_OTHER_FILES, r"backup lacks those of db", 11),
+    "a nested directory": Fault(without_overlaps, judge.SEES_OTHER_FILES, r"lacks those of queue|queue lacks", 78),
+    "an abandoned name": Fault(without_withheld_names, judge.WRONG_NAME, r"--force", 26),
+    "a lasting outage": Fault(without_restarts, judge.STAYS_DOWN, r"mount the disk", 10),
+    "a wrong refusal": Fault(with_an_overeager_rule, judge.NO_REASON, r"refuses to start", 0),
+    "unsafe advice": Fault(with_force_in_dry_runs, "a printed command has an untyped --force", r"--dry-run", 2),
+}
+
+
+@pytest.mark.parametrize("seed", SAMPLE)
+def test_a_service_runs_with_its_data_and_never_without_unless_the_operator_types_force(seed: int) -> None:
     Operator(seed).play()
 
 
 @pytest.mark.nightly("many generated histories")
-@pytest.mark.parametrize("first", range(100, 1100, 250))
+@pytest.mark.parametrize("first", range(100, 1100, 100))
 def test_further_histories(first: int) -> None:
-    play(range(first, first + 250))
-
-
-@pytest.mark.parametrize("fault", FAULTS_WITHOUT_CLAIMS)
-def test_without_claims_the_operator_starts_an_empty_database(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    seed, pattern = FAULTS_WITHOUT_CLAIMS[fault]
-    forget_all_claims(monkeypatch)
-    with pytest.raises(Broken, match=EMPTY) as caught:
+    for seed in range(first, first + 100):
         Operator(seed).play()
-    assert re.search(pattern, str(caught.value), re.MULTILINE)
 
 
-def test_the_operator_notices_a_dry_run_that_hands_out_force(monkeypatch: pytest.MonkeyPatch) -> None:
-    def summary(planned: plan.Plan, situation: object, request: plan.Request) -> object:
-        return plan.summary(planned, situation, replace(request, is_forced=True))
-
-    monkeypatch.setattr(compose_operator, "summary", summary)
-    with pytest.raises(Broken, match="untyped --force"):
-        play(range(10))
+@pytest.mark.parametrize("name", FAULTS)
+def test_the_operator_finds_what_a_safeguard_prevents(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    fault = FAULTS[name]
+    Operator(fault.seed).play()
+    fault.cause(monkeypatch)
+    with pytest.raises(Broken, match=f"^{fault.promise}") as caught:
+        Operator(fault.seed).play()
+    assert re.search(fault.history, str(caught.value), re.DOTALL)
