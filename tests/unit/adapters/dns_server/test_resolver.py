@@ -98,6 +98,6 @@ def test_the_host_gets_full_names_and_nothing_is_forwarded_for_it(
     assert result_of(resolver.answer_host(bytes(query.pack()), FakeClient())) == result
 
 
-@pytest.mark.parametrize("query", [b"", b"\0" * 12, question("web")[:-3]])
+@pytest.mark.parametrize("query", [b"", b"\0" * 12, question("web")[:-3]], ids=["empty", "header", "truncated"])
 def test_a_malformed_query_of_the_host_is_rejected_like_any_other(resolver: Resolver, query: bytes) -> None:
     assert resolver.answer_host(query, FakeClient()) == resolver.answer_or_refuse(query, FakeClient())
