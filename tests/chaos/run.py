@@ -85,7 +85,8 @@ class _Run:
             list(pool.map(lambda host: host.weave("doctor"), self._cluster.hosts.values()))
         _print("  the doctor finds no error")
         for host in self._cluster.hosts.values():
-            host.machine("sh", "-c", "docker rm -f $(docker ps -aq)")
+            # Docker 20.10 can deadlock when it removes several at once. Source: moby issue 46661.
+            host.machine("sh", "-c", "docker ps -aq | xargs -rn1 docker rm -f")
         self._busy.clear()
         self._await_agreement()
 
