@@ -1,0 +1,80 @@
+"""Tests when the agent and its subcommands configure systemd-resolved. The real one is never contacted."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.dns.host_resolver import HostResolver
+from adapters.agent.subcommands import docker_containers
+from adapters.agent.subcommands.stop_and_reset import stop, uninstall
+from adapters.agent.wiring import leftovers
+from adapters.shared.agent_process import write_options
+from adapters.shared.dns import systemd_resolved
+from adapters.shared.dns.host_lookup import check_host_lookup
+from adapters.shared.dns.systemd_resolved import Registration
+from adapters.shared.options.settings import parse
+from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
+
+KUBECONFIG = {
+    "current-context": "c",
+    "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+    "users": [{"name": "c", "user": {"token": "t"}}],
+    "clusters": [{"name": "c", "cluster": {"server": "http://127.0.0.1:1"}}],
+}
+"""Nothing connects to this server, because the node's components are never started."""
+
+
+@pytest.fixture
+def requests(monkeypatch: pytest.MonkeyPatch) -> list[Sequence[str]]:
+    """Return the zones of each request to configure systemd-resolved."""
+    requests = list[Sequence[str]]()
+
+    def reconcile(_bridge: str, zones: Sequence[str]) -> Registration:
+        requests.append(zones)
+        return Registration.REGISTERED if zones else Registration.NOT_WANTED
+
+    monkeypatch.setattr(systemd_resolved, "reconcile", reconcile)
+    return requests
+
+
+def options(directory: Path, *, is_node: bool) -> tuple[str, ...]:
+    node = ("--node=one", f"--kubeconfig={directory}/kubeconfig", "--metrics-addr=") if is_node else ()
+    return (f"--data-dir={directory}", f"--docker-api=unix://{directory}/docker.sock", *node)
+
+
+@pytest.mark.parametrize("is_node", [False, True])
+def test_only_an_agent_outside_kubernetes_configures_the_resolver(
+    tmp_path: Path, requests: list[Sequence[str]], is_node: bool
+) -> None:
+    (tmp_path / "kubeconfig").write_text(json.dumps(KUBECONFIG))
+
+    async def scenario(backend: FakeBackend, _get: Get) -> None:
+        tasks = [asyncio.create_task(part.run()) for part in backend.parts if isinstance(part, HostResolver)]
+        control_socket = parse(("--name=::1",), {"WEAVE_RUNTIME_DIR": str(tmp_path)}).socket
+        assert await asyncio.to_thread(check_host_lookup, control_socket) is None
+        for task in tasks:
+            task.cancel()
+
+    with_server(tmp_path, options(tmp_path, is_node=is_node), scenario)
+    assert bool(requests) != is_node
+
+
+@pytest.mark.parametrize("is_node", [False, True])
+def test_stopping_and_uninstalling_undo_the_registration_except_on_a_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, requests: list[Sequence[str]], is_node: bool
+) -> None:
+    monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
+    for module, name in (
+        (leftovers, "stop_leftovers"),
+        (docker_containers, "restore_dns_servers"),
+        (docker_containers, "release"),
+    ):
+        monkeypatch.setattr(module, name, lambda _: None)
+    write_options(tmp_path, ["--name=::1", *options(tmp_path, is_node=is_node)])
+    assert (stop([]), uninstall([])) == (0, 0)
+    assert requests == ([] if is_node else [(), ()])
