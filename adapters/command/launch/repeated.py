@@ -23,6 +23,7 @@ from adapters.shared.launch.dropped_options import NEED_A_LAUNCH
 from adapters.shared.options.go_flags import Argument, words_of
 from adapters.shared.options.settings import Settings, launch_arguments
 from adapters.shared.password import fingerprints
+from adapters.shared.peer_address import parse_target
 from adapters.shared.saved_config import Launch
 
 RUNNING = "weave is already running"
@@ -34,7 +35,7 @@ def repeated_launch_text(plan: Plan) -> str:
     """Return whether a launch is in force, and otherwise each difference with its command."""
     try:
         differences = [*_other_options(plan), *_other_password(plan), *_other_peers(plan)]
-    except (AgentError, Failure, agent_process.LaunchError) as error:
+    except (AgentError, Failure, agent_process.LaunchError, ValueError) as error:
         return f"{RUNNING}, and this launch has changed nothing; its options could not be compared: {error}"
     if not differences:
         return f"{RUNNING} with these options."
@@ -93,8 +94,11 @@ def _other_password(plan: Plan) -> Iterator[str]:
 
 
 def _other_peers(plan: Plan) -> Iterator[str]:
-    """Raises: AgentError."""
+    """Raises: AgentError, ValueError."""
     wanted = plan.arguments.peers
     targets = fetch_peers(control_socket(), timeout_s=running_agent.TIMEOUT_S)["Router"]["Targets"] if wanted else ()
-    if missing := [peer for peer in wanted if peer not in (targets or ())]:
+    # The default port may be spelled out in only one of the lists.
+    port = plan.settings.config.port
+    known = {parse_target(target, port) for target in targets or ()}
+    if missing := [peer for peer in wanted if parse_target(peer, port) not in known]:
         yield f"it lacks some peers; to add them, run: weave connect {shlex.join(missing)}"

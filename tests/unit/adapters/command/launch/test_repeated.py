@@ -32,6 +32,8 @@ def host(fake_host: FakeHost) -> FakeHost:
     [
         (OPTIONS, "", SAME),
         ("--resume", "", SAME),
+        (f"{OPTIONS} 192.0.2.1:6783", "", SAME),
+        (f"{OPTIONS} 192.0.2.1:7000", "", "run: weave connect 192.0.2.1:7000\n"),
         ("-mtu=1300 --docker-api= --name ::1 --port 6783 --no-dns=false 192.0.2.1", "", SAME),
         (f"{OPTIONS} --backup-relay --mtu 1200", "", "run: weave set --mtu 1300 --backup-relay --mtu 1200\n"),
         (
