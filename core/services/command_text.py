@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Collection, Iterable
 
-from core.facts.types import ServiceRecord
+from core.facts.types import NO_OLDER_HOST, ServiceRecord
 from core.services.health_checks import NONE, TCP
 from core.services.listen_address import port_text
 from core.services.registry import EXPORT, REMOVED
@@ -21,6 +21,12 @@ def command_of(record: ServiceRecord, label: Callable[[str], str]) -> str:
 
 def move_advice(service: ServiceRecord | ServiceStatus, lost: Collection[str], label: Callable[[str], str]) -> str:
     """Return how to take a service off some of its hosts, with commands that need no editing."""
+    if NO_OLDER_HOST in service.hosts:
+        # A complete command would open the port at all addresses.
+        return (
+            "a host of an earlier release has changed it, and dropped its address and hosts; export it again with "
+            f"ADDRESS:{service.port} on an upgraded host"
+        )
     remaining = [label(host) for host in service.hosts if host not in lost]
     command = _definition(service, remaining)
     if remaining:
