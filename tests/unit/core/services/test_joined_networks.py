@@ -7,7 +7,7 @@ from dataclasses import replace
 import msgpack
 import pytest
 
-from core.attach.exposure import HOST_NETNS
+from core.attach.exposure import HOST_NETNS, exposed_addresses
 from core.events import AttachRequested, ExposeOnNetwork, ServiceSet
 from core.facts.types import ServiceRecord, parse, put
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
@@ -101,3 +101,12 @@ def test_route_to_an_import_that_is_not_healthy_yet_is_not_left_to_a_later_proje
     host.run_command(NAS)
     host.run_command(ServiceSet("gate", "export", "8443", (), ("nas:80",), network=SHOP))
     assert host.book.replica.facts.get(ME, "svc/gate", ServiceRecord).projects == ("nas:80 ",)
+
+
+def test_an_address_for_a_service_does_not_count_as_exposed() -> None:
+    host = serving_host()
+    host.run_command(NAS)
+    [own] = addresses(host)
+    assert exposed_addresses(host.book.replica.facts, ME) == ()
+    host.run_command(ExposeOnNetwork(SHOP))
+    assert [str(cidr) for cidr in exposed_addresses(host.book.replica.facts, ME)] == [own]

@@ -128,3 +128,9 @@ def test_an_export_that_an_older_host_has_rewritten_gets_no_command_that_opens_a
     [service] = Host(delta_of(LOW, put(service_key("db"), record))).services()
     assert "export it again with ADDRESS:5432" in service.advice
     assert "weave service export" not in service.advice
+
+
+def test_a_program_of_this_host_does_not_prevent_an_export_on_another() -> None:
+    host = Host(delta_of(LOW, put(peer_key(), PeerRecord("low", "0.18.0", 6783, 0))))
+    host.run_command(replace(export("db", f"{LOCAL}:5432", "10.32.0.7", hosts=("low",)), is_address_in_use=True))
+    assert [service.hosts for service in host.services()] == [(LOW,)]

@@ -6,6 +6,8 @@ import asyncio
 import json
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -18,7 +20,11 @@ from adapters.shared.dns import systemd_resolved
 from adapters.shared.dns.host_lookup import check_host_lookup
 from adapters.shared.dns.systemd_resolved import Registration
 from adapters.shared.options.settings import parse
+from core.attach.exposure import HOST_NETNS
+from core.events import AttachRequested
+from core.kernel.plan import EXPOSED
 from tests.unit.adapters.agent.http.served import FakeBackend, Get, with_server
+from tests.unit.core.services.service_host import Host
 
 KUBECONFIG = {
     "current-context": "c",
@@ -78,3 +84,24 @@ def test_stopping_and_uninstalling_undo_the_registration_except_on_a_node(
     write_options(tmp_path, ["--name=::1", *options(tmp_path, is_node=is_node)])
     assert (stop([]), uninstall([])) == (0, 0)
     assert requests == ([] if is_node else [(), ()])
+
+
+@pytest.mark.parametrize("is_listening", [False, True])
+def test_zones_are_registered_only_while_our_server_has_the_port(
+    requests: list[Sequence[str]], is_listening: bool
+) -> None:
+    host = Host()
+    host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, ("10.2.0.1/24",), False))
+
+    async def serve_host(*, is_on: bool) -> bool:
+        return is_on and is_listening
+
+    async def run() -> None:
+        dns_server: Any = SimpleNamespace(serve_host=serve_host)
+        resolver = HostResolver(host.book.replica, dns_server, lambda *_: None)
+        task = asyncio.create_task(resolver.run())
+        await resolver.settle()
+        task.cancel()
+
+    asyncio.run(run())
+    assert requests[-1] == (("weave.local", "0.2.10.in-addr.arpa") if is_listening else ())

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 from types import SimpleNamespace
 from typing import Any
 
-from adapters.agent.dns.listeners import Listeners
+from adapters.agent.dns.listeners import FOR_HOST, Listeners
+from adapters.shared.dns.sockets import socket_names
 from adapters.shared.options.dns import ServerOptions
 
 
@@ -36,3 +38,13 @@ def test_dns_listeners_are_polled_while_the_nftables_redirect_fails() -> None:
     unused: Any = None
     redirect: Any = SimpleNamespace(alarm=lambda: "cannot write the nftables table")
     assert Listeners(ServerOptions(port=0), (), unused, redirect, unused).needs_polling
+
+
+def test_a_new_agent_keeps_the_sockets_of_the_hosts_resolver() -> None:
+    unused: Any = None
+    host: Any = SimpleNamespace(read=lambda _: ())
+    with contextlib.closing(Listeners(ServerOptions(port=0), (), unused, unused, host)) as listeners:
+        inherited = {name: socket.socket() for name in socket_names(FOR_HOST)}
+        listeners.inherit(inherited)
+        listeners.update(is_serving=False, has_new_addresses=True)
+        assert listeners.sockets == inherited
