@@ -57,6 +57,8 @@ class Mount(NamedTuple):
     source: str
     destination: str
     is_writable: bool
+    is_shared: bool = False
+    """What the container mounts there propagates to the host."""
 
 
 class State(NamedTuple):
@@ -262,7 +264,8 @@ def _mount(mount: Json) -> Mount:
     kind, name, driver, source, destination = (
         _text(mount.get(key)) for key in ("Type", "Name", "Driver", "Source", "Destination")
     )
-    return Mount(kind, name, driver, source, destination, is_writable=bool(mount.get("RW")))
+    is_shared = mount.get("Propagation") in ("shared", "rshared")
+    return Mount(kind, name, driver, source, destination, is_writable=bool(mount.get("RW")), is_shared=is_shared)
 
 
 def _object(value: object) -> Json:

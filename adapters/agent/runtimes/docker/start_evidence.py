@@ -34,7 +34,7 @@ class StartEvidence:
             return description
         self._paths[container.id] = paths
         directories = Directories(container.labels.get(WORKING_DIR, "/"), directory or await self._directory())
-        mounts = [mount for mount in container.mounts if mount.is_writable and mount.kind in ("bind", "volume")]
+        mounts = list(filter(_may_hold_data, container.mounts))
         await self._storage.read_paths(paths)
         identities = await asyncio.gather(*(self._storage_of(mount, directories) for mount in mounts))
         storage = {identity: mount for identity, mount in zip(identities, mounts, strict=True) if identity}
@@ -68,6 +68,11 @@ class StartEvidence:
         if directory := await self._storage.disks.read(path, reader):
             self._storage.covers(path, directory)
         return bool(directory)
+
+
+def _may_hold_data(mount: Mount) -> bool:
+    """The mount point of a container such as rclone or mergerfs is bare until that container has started."""
+    return mount.is_writable and mount.kind in ("bind", "volume") and not mount.is_shared
 
 
 def _created_ms(container: DockerContainer) -> int:
