@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from core.containers.description import STOPPED, ClaimedService, Description, Sighting
+from core.containers.description import STOPPED, ClaimedService, Declaration, Description, Sighting
 from core.effects import StartContainer, StopContainer
 from core.events import (
     ContainerInspected,
@@ -246,3 +246,44 @@ def test_a_refusal_ends_with_a_container_that_was_removed_unseen(shop: PlacedSho
     request(shop.vps)
     shop.vps.happens(ContainersListed(()))
     assert not shop.vps.replica.facts.has(RefusalRecord)
+
+
+def test_a_replica_is_not_stopped_for_the_claim_of_another_replica() -> None:
+    shop, words = PlacedShop(), "home=db vps=db"
+    see(shop.home, DISK, words)
+    see(shop.vps, DISK, words, generation=2, replaces=(f"db {shop.home.replica.config.peer} 1",))
+    shop.wait()
+    assert request(shop.home) == ""
+
+
+def test_a_placed_service_without_data_starts_despite_another_hosts_claim(shop: PlacedShop) -> None:
+    shop.declare(shop.vps, words="home=web vps=db", with_data=())
+    shop.wait()
+    assert request(shop.vps, storage=()) == ""
+
+
+def test_a_service_that_no_longer_has_data_is_not_refused_for_its_former_disk(shop: PlacedShop) -> None:
+    # A running container keeps the ended claim published.
+    start(shop, shop.home)
+    see(shop.home, BARE)
+    file = declaration("home", with_data=(), applied_ms=APPLIED_MS)
+    shop.home.happens(ProjectsDeclared((file,), (BARE,), True))
+    assert request(shop.home) == ""
+    shop.declare(shop.home, words="home=web vps=web", with_data=(), applied_ms=APPLIED_MS)
+    assert request(shop.home, created_ms=0) == ""
+
+
+def test_a_refused_container_is_started_only_once_docker_responds(shop: PlacedShop) -> None:
+    see(shop.home, BARE, has_volumes=False)
+    request(shop.home)
+    see(shop.home, DISK, has_volumes=False)
+    assert shop.home.controls == []
+    see(shop.home, DISK)
+    assert shop.home.controls == [StartContainer("c" * 64)]
+
+
+def test_a_host_with_a_damaged_file_is_still_resolved(shop: PlacedShop) -> None:
+    db, web = shop.start(shop.home, "db", **DB), shop.start(shop.vps, "web")
+    shop.home.happens(ProjectsDeclared((Declaration("shop", error="cannot be read"),)))
+    shop.wait()
+    assert shop.resolve(web, "db.") == list(db.addresses.values())
