@@ -209,7 +209,7 @@ def _wrong_data(get: Get, _successor: Successor) -> Iterator[Cut]:
     me = next(host for host in json.loads(get("/hosts?containers=false")) if host["State"] == THIS_HOST)
     reasons = dict(endangered(me, services, json.loads(get("/projects/data"))["Claims"]))
     if names := _abridged([f"{name} ({why})" for name, why in reasons.items() if why != MAY_HAVE_DATA]):
-        yield Cut(f"These containers would be stopped, or could not start again: {names}.", APPLY_PLACEMENT)
+        yield Cut(f"These containers may be stopped, or refused at their next start: {names}.", APPLY_PLACEMENT)
     if names := _abridged([name for name, why in reasons.items() if why == MAY_HAVE_DATA]):
         yield Cut(f"these containers are not placed on this host, and will be stopped if they have data: {names}", "")
 

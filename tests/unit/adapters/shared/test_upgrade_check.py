@@ -299,3 +299,5 @@ def test_containers_that_would_be_stopped_are_named(
     agent.responses["GET /projects/data"] = {"Claims": claims}
     text = check(control)
     assert (expected in text, bool(text), ACCEPT in text) == (True, bool(expected), "(" in expected)
+    # The routes do not show the host that gets new services, where such a container keeps running.
+    assert "would be stopped" not in text
