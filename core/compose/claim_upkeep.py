@@ -62,6 +62,8 @@ class ClaimUpkeep:
         self._claimed: dict[tuple[str, str], ClaimedService] = {}
         """What those files claim, by project and service."""
         self._current: dict[str, list[DataClaim]] = {}
+        self._settled: frozenset[ClaimId] = frozenset()
+        """The claims of the last pass in sync. Of any other, a peer may have a version whose storage was missing."""
         self._adopted_at_start = context.facts.adopted(context.me)
         self._inputs: object = None
         """What the last pass has read; None if another pass is due."""
@@ -107,11 +109,11 @@ class ClaimUpkeep:
             project: _with_own(held.get(project, ()), own[project], context.me) for project in self.records
         }
         self.passes += 1
-        # Until then, a peer may have a newer version of an own claim, whose storage was missing all along.
-        wanted = self._wanted(own, held, published) if is_recovered else {}
-        self.storage.keep_only(wanted)
         if is_recovered:
+            wanted = self._wanted(own, held, published)
+            self._settled = frozenset(wanted)
             self._write(wanted, published)
+        self.storage.keep_only(self._settled)
 
     def _wanted(
         self,

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from core.compose import claim_upkeep
 from core.containers.description import STOPPED, ClaimedService, Declaration, Description, Sighting
 from core.effects import StartContainer, StopContainer
 from core.events import (
@@ -240,6 +241,17 @@ def test_files_that_a_container_writes_before_it_is_described_are_no_restore(sho
     see(shop.home, replace(BLANK, is_present=True))
     db.change(state="ready")
     assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
+
+
+def test_a_new_volume_stays_its_own_while_the_host_is_out_of_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop, created = PlacedShop(), Sighting("v", True, is_witnessed=True, is_new=True)
+    see(shop.home, created)
+    start(shop, shop.home, storage=("v",))
+    with monkeypatch.context() as patched:
+        patched.setattr(claim_upkeep, "has_recovered", lambda _context: False)
+        see(shop.home, created)
+    see(shop.home, created)
+    assert (shop.home.controls, request(shop.home, storage=("v",))) == ([], "")
 
 
 def test_a_refusal_ends_with_a_container_that_was_removed_unseen(shop: PlacedShop) -> None:
