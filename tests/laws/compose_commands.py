@@ -59,8 +59,7 @@ class Commands:
             self._judge.expect(is_accepted, "--force is refused")
             is_named = any(word.startswith(machine.name) for word in machine.stored.placement)
             if is_named and not any(it.lacks_network for it in machine.by_service.values()):
-                risks = self._plan(machine, Request())[0].risks
-                self._judge.expect(not risks, "one --force does not end the refusal", str(refusal(risks)))
+                self._check_that_force_has_settled(machine)
         if self._chance.random() < 0.7:
             self.paste(lines, has_typed_force=is_forced)
 
@@ -139,6 +138,16 @@ class Commands:
     def _plan(self, machine: Machine, request: Request) -> tuple[Plan, Situation]:
         situation, published = self._network.survey(machine)
         return plan_up(machine.project, situation, request, published), situation
+
+    def _check_that_force_has_settled(self, machine: Machine) -> None:
+        try:
+            risks = self._plan(machine, Request())[0].risks
+        except Failure as failure:
+            # A machine that was replaced a moment ago may still count as connected, under the same nickname.
+            is_ambiguous = self._judge.network.dead_peers and "is not unique" in str(failure)
+            self._judge.expect(is_ambiguous, "the command fails after --force", str(failure))
+        else:
+            self._judge.expect(not risks, "one --force does not end the refusal", str(refusal(risks)))
 
     def _run(self, machine: Machine, plan: Plan, *, is_forced: bool) -> None:
         self._execute(machine, plan, is_forced=is_forced)

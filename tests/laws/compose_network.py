@@ -173,6 +173,9 @@ class Network:
     def reset(self, machine: Machine) -> None:
         """Run `weave reset`, which keeps the project's files, containers and volumes, and power off."""
         host = self._host(machine)
+        # A reset deletes the agent's records, including those of the containers that it would start again.
+        for container in machine.by_service.values():
+            container.is_wanted &= container.is_running
         self._simulation.apply(ResetHost(host.index))
         self._world.run(self._world.now_us + 1000 * JOIN_MS)
         self._world.shut_down(host)

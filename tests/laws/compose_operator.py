@@ -339,6 +339,9 @@ def main() -> int:
         except Broken as broken:
             failed += 1
             print(broken, end="\n\n", flush=True)
+        except Exception as error:
+            error.add_note(f"seed {seed}")
+            raise
     print(f"{count - failed} of {count} histories keep all promises")
     return int(failed > 0)
 
