@@ -151,12 +151,17 @@ def state_of(hosts: Sequence[DockerHost]) -> list[object]:
         members = json.loads(host("weave", "ls", "--json"))
         claims = json.loads(host("busybox", "wget", "-qO-", "http://127.0.0.1:6784/projects/data"))["Claims"]
         state += [
-            [(it["Name"], it["State"], it["Locked"], it["AdmittedBy"], it["Containers"]) for it in members],
+            [(it["Name"], it["State"], it["Locked"], it["AdmittedBy"], containers_of(it)) for it in members],
             [(it["Service"], it["Host"], it["InForce"], it["Used"]) for it in claims],
             # 0.17.0 prints a line only for the other mode.
             shell(host, f"weave policy ls; weave service ls | grep -v 'masquerades its'; weave status dns; {RUNS}"),
         ]
     return state
+
+
+def containers_of(member: dict) -> list[dict]:
+    """0.17.0 reports a host's own addresses as being on the network `weave`, whichever they are on."""
+    return [it | {"Networks": []} if it["ID"] == "weave:expose" else it for it in member["Containers"]]
 
 
 def pings_to_the_database(host: DockerHost, container: str) -> Pings:
