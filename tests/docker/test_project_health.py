@@ -94,11 +94,14 @@ def test_a_prune_is_no_outage_and_a_missed_edit_is_a_warning(hosts: Hosts) -> No
     host1.run("docker container prune -f")
     eventually(lambda: '"shop-migrate-1"' not in host2.run("weave ls --projects --json"))
     await_status(hosts, "project=shop&level=warning", 200)
-    host2.run("docker compose rm -sf web; sed -i s/9999/9998/ compose.yaml; weave compose-up --timeout 0")
+    host2.run("docker compose rm -sf web; weave compose-up --timeout 0")
+    # An edit of web itself would wait for the job of the new release.
+    edit = "sed -i 's/worker: .*/worker: {<<: *idle, init: false}/' compose.yaml"
+    host2.run(f"{edit}; weave compose-up --timeout 0")
     await_status(hosts, "project=shop&level=warning", 503)
     await_status(hosts, "project=shop", 200)
     eventually(lambda: "different versions of compose.yaml" in host1.run("weave status"))
-    host1.run("sed -i s/9999/9998/ compose.yaml; echo '# A comment' >>compose.yaml")
+    host1.run(f"{edit}; echo '# A comment' >>compose.yaml")
     place(hosts)
 
 
