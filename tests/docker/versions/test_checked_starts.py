@@ -47,7 +47,8 @@ def test_plain_compose_starts_no_second_database(pair: Pair) -> None:
         await_refusal(a, "habit", f"db has its data on {b.host.name}")
     a("weave compose-up")
 
-    a, b = on_both(pair, "habit", {"app": SERVER, "db": DB, "queue": DB, "cache": SERVER}, volumes={"data": {}})
+    services = {"app": SERVER, "db": DB, "queue": SERVER | {"volumes": ["jobs:/data"]}, "cache": SERVER}
+    a, b = on_both(pair, "habit", services, volumes={"data": {}, "jobs": {}})
     assert "queue has data and is not placed yet" in a.refusal("docker compose up -d queue")
     a("docker compose up -d cache")
 
