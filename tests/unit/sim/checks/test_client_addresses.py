@@ -31,8 +31,8 @@ def endpoints_after(network: SimulatedNetwork, delay_ms: int) -> int:
     return len(installed_targets(network.world.hosts[A], PORT + 1))
 
 
-def masquerading(*fields: object) -> Listener:
-    return replace(Listener(*fields), keeps_client_address=False)  # type: ignore[arg-type]
+def masquerading(*fields: object, **options: object) -> Listener:
+    return replace(Listener(*fields, **options), keeps_client_address=False)  # type: ignore[arg-type]
 
 
 def test_endpoint_is_used_only_while_its_return_path_works(network: SimulatedNetwork) -> None:
