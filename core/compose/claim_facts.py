@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from core.compose.claims import GENERATION_MAX, DataClaim, in_force, newest
 from core.compose.declared import placed_pairs
+from core.compose.newest_placement import hosts_in
 from core.facts.index import FactIndex
 from core.facts.keys import data_key, read_data_key, read_project_key
 from core.facts.old_records import implies_claims, placement_since_claims
@@ -83,7 +84,7 @@ def hosts_of(service: str, record: ProjectRecord) -> tuple[str, ...]:
 
 def named_in(record: ProjectRecord) -> tuple[str, ...]:
     """Return all nicknames in a declaration's arguments."""
-    return tuple(dict.fromkeys(word.partition("=")[0] for word in record.words))
+    return tuple(hosts_in(record.words))
 
 
 def change_for(claim: DataClaim) -> Change:

@@ -11,11 +11,12 @@ from collections.abc import Iterator
 
 from adapters.tools.compose import data, overlaps
 from adapters.tools.compose.data import Kind, Storage
-from adapters.tools.compose.placement import hosts_in, place
+from adapters.tools.compose.placement import place
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Contents, Placement
 from core.compose.arrival import LACKING, Origin, Stock
+from core.compose.newest_placement import hosts_in
 
 OWN_HOST = re.compile(r"(?:\baddr=|//)(?:localhost|127\.0\.0\.1)\b")
 """In the options of a volume, the address of a file server on the same host."""

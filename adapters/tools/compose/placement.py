@@ -11,7 +11,7 @@ from adapters.tools.compose.override import Override
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Placement
-from core.compose.newest_placement import hosts_in as hosts_in
+from core.compose.newest_placement import hosts_in
 
 EXAMPLE = "as in 'weave compose-up host1=db,redis host2', where host2 runs the rest"
 SECOND_NETWORK = (

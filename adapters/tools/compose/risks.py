@@ -9,11 +9,11 @@ from adapters.tools.compose import checkouts, data, identity, needed_mounts, net
 from adapters.tools.compose.copy_advice import advice_for, advice_for_claims, is_other_project
 from adapters.tools.compose.data import Kind
 from adapters.tools.compose.moves import Change, Move, move_of
-from adapters.tools.compose.placement import hosts_in
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Contents
 from adapters.tools.compose.whereabouts import Whereabouts
+from core.compose.newest_placement import hosts_in
 from core.compose.taking import Taking
 
 

@@ -14,12 +14,13 @@ from pathlib import PurePath
 from adapters.tools.compose import data, overlaps
 from adapters.tools.compose.data import Kind, Storage
 from adapters.tools.compose.identity import nickname_of, with_nicknames
-from adapters.tools.compose.placement import hosts_in, place, services_in
+from adapters.tools.compose.placement import place, services_in
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.situation import RUNNING, Replica, Situation
 from adapters.tools.compose.stored import DataRecord, Placement
 from core.compose.claimed_storage import is_path
 from core.compose.claims import DataClaim, standing
+from core.compose.newest_placement import hosts_in
 
 DEPARTED_MAX = 64
 """How many services that have left the file keep their `DataRecord`."""

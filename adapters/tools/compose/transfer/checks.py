@@ -7,12 +7,12 @@ from dataclasses import dataclass, replace
 
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
-from adapters.tools.compose.placement import hosts_in
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Host, Situation
 from adapters.tools.compose.transfer.messages import Hello
 from adapters.tools.compose.transfer.record import Record
+from core.compose.newest_placement import hosts_in
 
 
 @dataclass(frozen=True, slots=True)
