@@ -21,6 +21,8 @@ COMPOSE_PROJECT, COMPOSE_SERVICE = f"{COMPOSE_PREFIX}project", f"{COMPOSE_PREFIX
 """The labels that Compose gives each container, and each image that it builds."""
 COMPOSE_CONFIG_HASH = f"{COMPOSE_PREFIX}config-hash"
 """The label by which Compose recognises its own containers. Images do not have it."""
+COMPOSE_WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
+"""The label with the directory of a container's Compose project."""
 CHANGES_LABEL = "works.weave.changes"
 """The label in which the proxy records its changes to a container's settings. It is never published."""
 REPLICATED_LABEL = "works.weave.replicated"

@@ -26,10 +26,9 @@ from adapters.tools.compose.config import ComposeError, Fields, read_config
 from adapters.tools.compose.project import Project, unescaped
 from adapters.tools.compose.situation import DockerNetwork, Image
 from adapters.tools.compose.slow_paths import real_paths
-from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT, DOCKER_ADDRESS
+from core.defaults import COMPOSE_PREFIX, COMPOSE_PROJECT, COMPOSE_WORKING_DIR, DOCKER_ADDRESS
 
 OLDEST, WITH_ENDPOINT_OPTIONS = (2, 26), (2, 27, 1)
-WORKING_DIR = f"{COMPOSE_PROJECT}.working_dir"
 PLUGIN_S = 120.0
 """The timeout for changes to networks. Docker may wait a minute for a plugin before it reports the error."""
 GUARD_VARIABLE = "WEAVE_GUARD"
@@ -147,10 +146,10 @@ class Daemon:
     def containers(self, project: str, networks: Collection[str] = (), directory: str = "") -> list[DockerContainer]:
         """Return the containers of a project, and all others on these networks or from this real directory."""
         items, idents = self._get("/containers/json?all=1"), []
-        real = real_paths((item["Labels"] or {}).get(WORKING_DIR, "") for item in items) if directory else {}
+        real = real_paths((item["Labels"] or {}).get(COMPOSE_WORKING_DIR, "") for item in items) if directory else {}
         for item in items:
             labels = item["Labels"] or {}
-            is_from_directory = real.get(labels.get(WORKING_DIR, "")) == directory
+            is_from_directory = real.get(labels.get(COMPOSE_WORKING_DIR, "")) == directory
             is_on_network = any(name in networks for name in item["NetworkSettings"]["Networks"] or ())
             if labels.get(COMPOSE_PROJECT) == project or is_on_network or is_from_directory:
                 idents.append(item["Id"])

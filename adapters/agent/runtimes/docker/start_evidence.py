@@ -13,9 +13,10 @@ from adapters.agent.runtimes.docker.declaration_files import DeclarationWatch
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.container import DockerContainer, Mount
-from adapters.shared.docker.describer import WORKING_DIR, is_running
+from adapters.shared.docker.describer import is_running
 from adapters.shared.docker.storage import Directories
 from core.containers.description import Description
+from core.defaults import COMPOSE_WORKING_DIR
 
 
 class StartEvidence:
@@ -33,7 +34,7 @@ class StartEvidence:
         if paths is None:
             return description
         self._paths[container.id] = paths
-        directories = Directories(container.labels.get(WORKING_DIR, "/"), directory or await self._directory())
+        directories = Directories(container.labels.get(COMPOSE_WORKING_DIR, "/"), directory or await self._directory())
         mounts = list(filter(_may_hold_data, container.mounts))
         await self._storage.read_paths(paths)
         identities = await asyncio.gather(*(self._storage_of(mount, directories) for mount in mounts))
