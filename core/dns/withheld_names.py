@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from core.compose.claim_facts import claims_by_project, named_in
+from core.compose.claims import standing
 from core.compose.declared import project_records
 from core.compose.start_rule import successors
 from core.context import Context
@@ -56,10 +57,9 @@ class WithheldNames:
     def _abandoned(self) -> list[Withheld]:
         withheld: list[Withheld] = []
         for project, claims in claims_by_project(self._context.facts).items():
-            # A thousand hosts may each have a project of one name, and few of those claims replace any.
-            replacers = [claim for claim in claims if claim.replaces or claim.is_given_away]
-            replaced = (claim for claim in claims if claim.is_given_away or any(it.ends(claim) for it in replacers))
-            withheld += (Withheld(it.peer, project, service=it.service) for it in replaced if successors(it, claims))
+            standing_ids = frozenset(claim.id for claim in standing(claims))
+            former = (claim for claim in claims if claim.id not in standing_ids)
+            withheld += (Withheld(it.peer, project, service=it.service) for it in former if successors(it, claims))
         return withheld
 
     def _unrelated(self) -> list[Withheld]:
