@@ -62,8 +62,8 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
     for name, own in sorted(grouped.items()):
         placements = Placements(facts, records.get(name, {}), hosts)
         declared_networks.add_all(sorted(placements.networks))
-        data = DataClaims(facts, claims.get(name, ()), placements, refusals)
-        judge = _Judge(facts, states, name, own, placements, status.config.domain, data)
+        data = DataClaims(facts, claims.get(name, ()), placements)
+        judge = _Judge(facts, states, name, own, placements, status.config.domain, data, refusals)
         if judge.services:
             found = list(judge.problems(running_in))
             projects[name] = judge.project(found)
@@ -114,10 +114,11 @@ class _Judge:
         placements: Placements,
         domain: str,
         data: DataClaims,
+        refusals: Refusals,
     ) -> None:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._domain = domain
-        self._refusals = data.refusals
+        self._refusals = refusals
         self._without_data = list(data.without_data(replica for own in replicas.values() for replica in own))
         self._hosts_without_data = [found.replica.peer for found in self._without_data]
         self._declared = DeclaredProject(facts, states, name, placements, data) if placements.declarations else None
