@@ -33,7 +33,7 @@ class ProjectRecord:
     digest: str = ""
     """16 bits of a hash of that file, as the services were last started from it; empty before that."""
     applied_ms: int = 0
-    """When the host's file last changed, on the writer's wall clock; for display."""
+    """When the host's file last changed, on the writer's wall clock. The start rule compares a container's age."""
     completed: tuple[str, ...] = ()
     """The writer's services whose last run has succeeded as a job."""
     unpublished: tuple[str, ...] = ()

@@ -83,6 +83,7 @@ class DeclarationWatch:
         self._declarations = self._files.read()
         self._sources = claimed_sources(self._declarations, self._facts)
         self._storage.watch_only(frozenset(self._sources))
+        # A report before the first reading would say that no project has a file.
         self._storage.on_change = self._report_changes
 
     def _report_changes(self) -> None:
