@@ -243,9 +243,21 @@ def _predecessors(
         identities = _storage_of_departed(project, name, situation)
         # A guess is not needed once the service runs somewhere.
         is_guessed = identities is None and not situation.replicas.get(service)
+        is_guessed = is_guessed and not _has_other_successor(project, name, service, situation)
         if is_guessed or any(item.identity in (identities or ()) for item in storage):
             predecessors.append(name)
     return predecessors
+
+
+def _has_other_successor(project: Project, departed: str, service: str, situation: Situation) -> bool:
+    """Return whether a service other than `service` mounts what a departed one has claimed."""
+    claims = (claim for claim in standing(situation.claims) if claim.service == departed)
+    claimed = {_name_on_any_host(identity) for claim in claims for identity in claim.storage}
+
+    def mounts_it(name: str) -> bool:
+        return any(_name_on_any_host(it.identity) in claimed for it in data.data_of(project, name, situation))
+
+    return not mounts_it(service) and any(map(mounts_it, project.services))
 
 
 def _storage_of_departed(project: Project, service: str, situation: Situation) -> Sequence[str] | None:
