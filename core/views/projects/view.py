@@ -60,7 +60,7 @@ def project_view(status: Status, facts: FactIndex) -> Projects:
 
     projects, problems, declared_networks = {}, list[ReportedProblem](), OrderedSet[str]()
     for name, own in sorted(grouped.items()):
-        placements = Placements(facts, records.get(name, {}), hosts)
+        placements = Placements(facts, records.get(name, {}), hosts, claims.get(name, ()))
         declared_networks.add_all(sorted(placements.networks))
         data = DataClaims(facts, claims.get(name, ()), placements)
         judge = _Judge(facts, states, name, own, placements, status.config.domain, data, refusals)
@@ -213,7 +213,10 @@ class _Judge:
         return f"no replica is ready: {', '.join(states)}"
 
     def _is_leftover(self, replica: ServiceReplica) -> bool:
-        return self._declared is not None and self._placements.is_misplaced(replica.service, replica.peer)
+        placements = self._placements
+        if self._declared is None or replica.peer in placements.expected.get(replica.service, ()):
+            return False
+        return placements.is_misplaced(replica.service, replica.peer)
 
     def _host_causes(self, failing: Sequence[ComposeService]) -> Iterator[Cause]:
         facts, states = self._facts, self._states

@@ -24,7 +24,7 @@ def advised(on: str, lost: str = "", data_on: str = "", **declared: tuple[str, i
     for host, (words, serial) in declared.items():
         own = declaration(host, words)
         records[PEERS[host]] = ProjectRecord("1", host, own.words, own.placement, serial=serial)
-    placements = Placements(FactIndex(Origin(ME, 1)), records, list(records))
+    placements = Placements(FactIndex(Origin(ME, 1)), records, list(records), ())
 
     def is_reached(peer: PeerName) -> bool:
         return peer != PEERS.get(lost)

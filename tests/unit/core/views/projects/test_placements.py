@@ -19,7 +19,7 @@ def record(host: str, words: str = PLACEMENT, replaces: tuple[PeerName, ...] = (
 
 
 def placements(records: dict[PeerName, ProjectRecord]) -> Placements:
-    return Placements(FactIndex(Origin(ME, 1)), records, list(records))
+    return Placements(FactIndex(Origin(ME, 1)), records, list(records), ())
 
 
 def test_service_that_the_predecessor_never_knew_is_expected_on_a_host_without_a_declaration() -> None:

@@ -57,6 +57,14 @@ def test_a_stop_on_one_host_is_an_outage_and_on_all_is_no_warning(shop: PlacedSh
     assert (shop.project(), shop.problems()) == (None, {})
 
 
+def test_a_service_that_each_host_leaves_to_the_other_is_down_despite_its_stopped_containers(shop: PlacedShop) -> None:
+    db, _ = shop.whole()
+    shop.stop(db)
+    shop.stop(shop.start(shop.vps, "db"))
+    shop.declare(shop.home, words="home= vps=db,web")
+    assert shop.verdict()[0] == ["db"]
+
+
 def test_a_crash_warns_even_if_nothing_runs_and_why_names_its_status(shop: PlacedShop) -> None:
     db, web = shop.whole()
     shop.stop(web)
