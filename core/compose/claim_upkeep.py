@@ -175,8 +175,12 @@ class ClaimUpkeep:
                 claim = self._not_placed_here(before[service], record)
             else:
                 claim = self._without_file(before[service], published)
-            if claim is not None:
-                yield self._revised(self.storage.observed(claim), previous)
+            if claim is None:
+                continue
+            claim = self.storage.observed(claim)
+            if previous is not None and previous.generation != claim.generation:
+                claim = claimed_storage.with_earlier_of(claim, previous)
+            yield self._revised(claim, previous)
 
     def _unplaced(self, project: str, record: ProjectRecord, known: Sequence[DataClaim]) -> Iterator[DataClaim]:
         """Yield a first claim for each new service with data that plain Compose may start here, and has."""

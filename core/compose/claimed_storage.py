@@ -160,6 +160,16 @@ def with_storage(claim: DataClaim, storage: tuple[str, ...]) -> DataClaim:
     return _with_states(replace(claim, storage=storage), kept)
 
 
+def with_earlier_of(claim: DataClaim, previous: DataClaim) -> DataClaim:
+    """Return a claim that remembers the directories of the one that it follows. A mount point keeps its files."""
+    storage = storage_of(claim)
+    for identity, before in storage_of(previous).items():
+        if before.earlier and identity in storage:
+            present = storage[identity]
+            storage[identity] = _remembering(replace(present, earlier=before.earlier), present.directory)
+    return _with_states(claim, storage)
+
+
 def first_seen(claim: DataClaim, sightings: Sightings, *, is_restored: bool) -> DataClaim:
     """Return the state of a claim whose storage no agent has watched so far, because only a placement implies it."""
     if any(sighting.is_present and not sighting.is_new for sighting in sighted(claim, sightings).values()):
@@ -198,11 +208,15 @@ def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Stor
         row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
     state = row[list(State).index(storage.state)]
     if storage.earlier or sighting.covers or state in (MISSING, LOST):
-        seen = [directory for directory in (sighting.covers, sighting.directory) if directory]
-        others = [directory for directory in storage.earlier if directory not in seen]
-        storage = replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
+        storage = _remembering(storage, sighting.covers, sighting.directory)
     storage = replace(storage, state=state)
     return replace(storage, inode=sighting.inode, directory=sighting.directory) if state is USED else storage
+
+
+def _remembering(storage: Storage, *directories: str) -> Storage:
+    seen = list(filter(None, directories))
+    others = [directory for directory in storage.earlier if directory not in seen]
+    return replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
 
 
 def _volume_finding(sighting: Sighting) -> Volume:
