@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from adapters.agent.runtimes.docker.declaration_files import claimed_sources
+from adapters.agent.runtimes.docker.declaration_files import watch_claimed
 from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY
 from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared import declaration_line
@@ -52,6 +52,8 @@ class Agent:
         self._machine, self._world, self._host = machine, world, host
         self._watch = StorageWatch()
         self._watch.on_change = self._report_changes
+        self._watch.on_late_paths = lambda: self._to_inspect.extend(machine.running)
+        self._to_inspect: list[Instance] = []
         self._is_connected = False
         self._contents: object = None
         self._declarations: tuple[Declaration, ...] = ()
@@ -159,6 +161,9 @@ class Agent:
         self._read_file()
         missing = [path for _, claim in self._own_claims() for path in claim.missing]
         self._read_paths(it for it in self._sources if it in missing or not self._watch.has_files(it))
+        containers, self._to_inspect = self._to_inspect, []
+        for container in (it for it in containers if it in self._machine.running):
+            self.inspect(container)
 
     def _read_file(self) -> None:
         machine = self._machine
@@ -168,8 +173,7 @@ class Agent:
                 line = declaration_line.encode(replace(machine.contents.declaration, digest="1"))
                 declaration = declaration_line.decode("shop", line.encode())
                 self._declarations = (replace(declaration, applied_ms=machine.applied_ms),)
-        self._sources = claimed_sources(self._declarations, self._host.replica.facts)
-        self._watch.watch_only(frozenset(self._sources))
+        self._sources = watch_claimed(self._watch, self._declarations, self._host.replica.facts)
 
     def _read_paths(self, sources: Iterable[str]) -> None:
         disks = self._machine.disks

@@ -20,6 +20,14 @@ from tests.laws.compose_judge import Broken
 from tests.laws.compose_operator import Operator
 
 SAMPLE = range(20)
+RARE = {
+    "a late disk after a reset, under a service that no file names": 20317,
+    "a move to a host that does not know the service": 202957,
+    "the same, from a host that is left without a service": 300412,
+    "a filled mount point after a forced start": 300797,
+    "a forced start beside a renamed service": 302665,
+}
+"""Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""
 
 
 def without_claims(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -88,7 +96,7 @@ FAULTS = {
 }
 
 
-@pytest.mark.parametrize("seed", SAMPLE)
+@pytest.mark.parametrize("seed", [*SAMPLE, *RARE.values()])
 def test_a_service_runs_with_its_data_and_never_without_unless_the_operator_types_force(seed: int) -> None:
     Operator(seed).play()
 

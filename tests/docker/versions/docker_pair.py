@@ -68,13 +68,18 @@ def docker_pair(kind: str, directory: Path, *options: str, dockerd_options: Sequ
 
 def reboot(pair: Pair, index: int) -> None:
     """Cut a host's power, and start its agent and Docker again."""
+    cut_power(pair, index)
+    pair[index]("weave", "launch", "--resume")
+    pair[index].start_docker()
+
+
+def cut_power(pair: Pair, index: int) -> None:
+    """Boot a host again, with its link, but without its agent and Docker."""
     host = pair[index]
     host("ip", "link", "delete", "eth0")
     host.cut_power()
     _link(*pair)
     _serve_dns(host)
-    host("weave", "launch", "--resume")
-    host.start_docker()
 
 
 def remove_containers(hosts: Sequence[DockerHost]) -> None:

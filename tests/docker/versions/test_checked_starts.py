@@ -6,29 +6,31 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER, InstalledDockerHost
 from tests.docker.versions.compose_directory import IDLE, Directory, on_both
-from tests.docker.versions.docker_pair import Pair, docker_pair, reboot, remove_containers
+from tests.docker.versions.docker_pair import Pair, cut_power, docker_pair, reboot, remove_containers
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support import debian_root
 from tests.support.waiting import eventually, eventually_contains
 
 SERVER = IDLE | {"restart": "unless-stopped"}
 DB = SERVER | {"volumes": ["data:/data"]}
+FILLS = SERVER | {"command": ["sh", "-c", "touch /data/init; exec sleep 9999"]}
+"""It initialises an empty directory at once, as a database does."""
 HEALTH = "busybox wget -qO- http://127.0.0.1:6784/healthz?project="
 
 
 @pytest.fixture(scope="module", params=NEWEST_AND_NIGHTLY_OLDER)
 def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     with docker_pair(request.param, tmp_path_factory.mktemp("starts")) as pair:
-        for host in pair if request.param == "installed" else ():
-            # Debian 12 has only Compose 1.
-            host("install", "-D", str(debian_root.compose()), "/usr/local/lib/docker/cli-plugins/docker-compose")
         yield pair
 
 
 @pytest.fixture
 def pair(launched: Pair) -> Iterator[Pair]:
+    for host in (host for host in launched if isinstance(host, InstalledDockerHost)):
+        # Debian 12 has only Compose 1, and a power cut removes this one again.
+        host("install", "-D", str(debian_root.compose()), "/usr/local/lib/docker/cli-plugins/docker-compose")
     yield launched
     remove_containers(launched)
 
@@ -54,9 +56,8 @@ def test_plain_compose_starts_no_second_database(pair: Pair) -> None:
 
 
 def test_a_boot_starts_a_database_only_on_its_disk_and_never_where_it_was_abandoned(pair: Pair) -> None:
-    fills = SERVER | {"volumes": ["/var/lib/mount:/data"], "command": ["sh", "-c", "touch /data/init; exec sleep 9999"]}
     mount = "mount --bind /var/lib/disk /var/lib/mount"
-    late = Directory(pair, 1, "late", {"db": fills})
+    late = Directory(pair, 1, "late", {"db": FILLS | {"volumes": ["/var/lib/mount:/data"]}})
     late(f"mkdir /var/lib/disk /var/lib/mount; echo orders >/var/lib/disk/rows; {mount}; weave compose-up $B")
     a, b = on_both(pair, "moved", {"app": SERVER, "db": DB}, volumes={"data": {}})
     for directory in (b, a):
@@ -76,6 +77,33 @@ def test_a_boot_starts_a_database_only_on_its_disk_and_never_where_it_was_abando
     await_refusal(b, "moved", f"db has moved to {a.host.name}")
     assert "weavenet refuses to start" in b.refusal("docker start moved-db-1")
     assert "moved_data" in b("docker volume ls")
+
+
+@pytest.mark.nightly("further boots, for a rare history")
+@pytest.mark.parametrize("disk", ["late", "missing"])
+def test_a_lost_journal_does_not_expose_the_disk_of_a_service_that_no_file_names(pair: Pair, disk: str) -> None:
+    name = f"jobs-{disk}"
+    path = f"/var/lib/{name}-mount"
+    # Unlike a bind mount, an overlay is another file system, as a disk is.
+    mount = f"mount -t overlay -o lowerdir={path}.lower,upperdir={path}.disk,workdir={path}.work disk {path}"
+    # It waits for no address, so it can start before the agent has learnt of its claim.
+    db = FILLS | {"volumes": [f"{path}:/data"], "network_mode": "none"}
+    Directory(pair, 1, name, {"app": IDLE})("weave compose-up $B")
+    b = Directory(pair, 1, name, {"app": IDLE, "db": db})
+    b(f"mkdir {path} {path}.lower {path}.disk {path}.work; {mount}; echo orders >{path}/rows; docker compose up -d")
+    claims = "busybox wget -qO- http://127.0.0.1:6784/projects/data"
+    eventually_contains(lambda: pair[0](*claims.split()), f'"Used": ["{path}"]')
+
+    cut_power(pair, 1)
+    b.host.start_docker()
+    eventually_contains(lambda: b(f"ls {path}"), "init")
+    if disk == "late":
+        b(mount)
+    b("rm /var/lib/weave/journal*; weave launch --resume")
+    if disk == "missing":
+        await_refusal(b, name, f"db would run without its data, which was in {path}")
+        b(mount)
+    eventually(lambda: b.try_run(f"docker exec {name}-db-1 cat /data/rows").stdout.strip() == "orders")
 
 
 def test_a_pruned_volume_is_no_loss(pair: Pair) -> None:

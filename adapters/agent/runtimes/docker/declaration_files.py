@@ -10,7 +10,7 @@ import contextlib
 import os
 import re
 import stat
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -81,8 +81,7 @@ class DeclarationWatch:
 
     def _read_files(self) -> None:
         self._declarations = self._files.read()
-        self._sources = claimed_sources(self._declarations, self._facts)
-        self._storage.watch_only(frozenset(self._sources))
+        self._sources = watch_claimed(self._storage, self._declarations, self._facts)
         # A report before the first reading would say that no project has a file.
         self._storage.on_change = self._report_changes
 
@@ -95,10 +94,15 @@ class DeclarationWatch:
             self._report(event)
 
 
-def claimed_sources(declarations: Iterable[Declaration], facts: FactIndex) -> list[str]:
-    """Return the storage to watch."""
+def watch_claimed(watch: StorageWatch, declarations: Sequence[Declaration], facts: FactIndex) -> list[str]:
+    """Watch the storage that this host has claimed, and return it."""
     claimed = _claimed(declarations, facts)
-    return sorted({source_of(project, service, it) for project, service, storage in claimed for it in storage})
+    sources = frozenset(source_of(project, service, it) for project, service, storage in claimed for it in storage)
+    placed = {item.project for item in declarations if item.placement}
+    in_files = {identity for item in declarations for claim in item.claims for identity in claim.storage}
+    of_placed = {identity for project, _, storage in claimed if project in placed for identity in storage}
+    watch.watch_only(sources, unplaced=filter(is_path, of_placed - in_files))
+    return sorted(sources)
 
 
 def _claimed(declarations: Iterable[Declaration], facts: FactIndex) -> list[tuple[str, str, tuple[str, ...]]]:

@@ -28,6 +28,11 @@ class StartEvidence:
         self._paths: dict[str, list[str]] = {}
         """The claimed paths of each container that was not yet seen to be removed, by its ID."""
 
+    @property
+    def containers(self) -> list[str]:
+        """The IDs of the containers of placed projects."""
+        return list(self._paths)
+
     async def completed(self, description: Description, container: DockerContainer, directory: str) -> Description:
         """Return a description with its storage. Docker is asked for its data `directory` if that is empty."""
         paths = self._declarations.paths_of(description.project, description.service)

@@ -42,6 +42,8 @@ class StorageWatch:
     def __init__(self) -> None:
         self.on_change: Callable[[], None] = lambda: None
         """Called after each change, before the next event can undo it."""
+        self.on_late_paths: Callable[[], None] = lambda: None
+        """Called when containers may be running on paths that were not watched, and must be inspected again."""
         self.has_news = asyncio.Event()
         """Set when Compose is at work, so that the files and paths are worth reading more often."""
         self.disks = DiskReads()
@@ -59,6 +61,8 @@ class StorageWatch:
         self._emptiness: dict[str, _Emptiness] = {}
         self._unwatched: dict[str, str] = {}
         """The directory that each path was, if it was last read while Docker was not connected."""
+        self._watched: Collection[str] | None = None
+        """None until the files were first read."""
 
     @property
     def has_volumes(self) -> bool:
@@ -97,8 +101,17 @@ class StorageWatch:
         for name in [name for name in self._volumes or () if name not in remaining]:
             self.volume_changed(name, exists=False)
 
-    def watch_only(self, paths: Collection[str]) -> None:
-        """Forget all other paths."""
+    def watch_only(self, paths: Collection[str], unplaced: Iterable[str] = ()) -> None:
+        """Forget all other paths.
+
+        The `unplaced` ones are in no file. After a reset, the agent learns of them from its peers, when Docker may have
+        started a container on the bare mount point, so they count as absent until then.
+        """
+        late = [] if self._watched is None else [path for path in unplaced if path not in self._watched]
+        self._watched = paths
+        if late:
+            self._emptiness |= dict.fromkeys(late, _Emptiness("", is_unwatched=True))
+            self.on_late_paths()
         self._paths = {path: it for path, it in self._paths.items() if path in paths}
         self._unwatched = {path: it for path, it in self._unwatched.items() if path in paths}
         self._emptiness = {path: it for path, it in self._emptiness.items() if path in paths}

@@ -66,6 +66,7 @@ class ContainerWatcher(EventWatcher):
         self._report = report
         self.gateway_rules = gateway_rules
         self.storage = StorageWatch()
+        self.storage.on_late_paths = self._inspect_placed
         self.evidence: StartEvidence | None = None
         self.why_refused: Callable[[str], str] = lambda _container: ""
         """Returns the verdict on the container of the last `StartRequested`."""
@@ -169,6 +170,10 @@ class ContainerWatcher(EventWatcher):
         if not self._is_loss_reported:
             self._is_loss_reported = True
             self._report(event)
+
+    def _inspect_placed(self) -> None:
+        for container in self.evidence.containers if self.evidence and self.is_connected else ():
+            self.begin(self._inspect, container)
 
     async def _completed(
         self, description: Description, container: DockerContainer, directory: str = ""

@@ -107,6 +107,21 @@ def test_a_disk_may_cover_the_files_of_an_earlier_boot(is_connected: bool, forme
     assert watch.former_directory("/d") == former
 
 
+@pytest.mark.parametrize(("is_late", "former"), [(True, storage_watch.ANY_DIRECTORY), (False, "")])
+def test_anything_may_have_happened_to_a_path_of_which_only_the_peers_knew(is_late: bool, former: str) -> None:
+    watch, calls = StorageWatch(), []
+    watch.on_late_paths = lambda: calls.append("inspect")
+    if is_late:
+        watch.watch_only([])
+    for _ in range(2):
+        watch.watch_only(["/d", "/placed"], unplaced=["/d"])
+        for path in ("/d", "/placed"):
+            watch.path_seen(Sighting(path, True, directory="disk"))
+    assert [sighting.is_new for sighting in watch.sightings(["/d", "/placed"])] == [is_late, False]
+    assert (watch.former_directory("/d"), watch.former_directory("/placed")) == (former, "")
+    assert calls == ["inspect"] * is_late
+
+
 def test_a_pruned_volume_was_removed_on_purpose() -> None:
     watch = StorageWatch()
     watch.listed(["kept", "pruned"])
