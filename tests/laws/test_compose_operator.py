@@ -25,6 +25,7 @@ RARE = {
     "a move to a host that does not know the service": 202957,
     "the same, from a host that is left without a service": 300412,
     "a filled mount point after a forced start": 300797,
+    "a placement that the host of the data has missed": 312590,
     "a forced start beside a renamed service": 302665,
 }
 """Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import pytest
+
+from core.compose.claims import DataClaim
 from core.facts.index import FactIndex
 from core.facts.types import ProjectRecord
 from core.types import PeerName
@@ -18,8 +21,20 @@ def record(host: str, words: str = PLACEMENT, replaces: tuple[PeerName, ...] = (
     return ProjectRecord("1", host, declared.words, declared.placement, replaces=replaces)
 
 
-def placements(records: dict[PeerName, ProjectRecord]) -> Placements:
-    return Placements(FactIndex(Origin(ME, 1)), records, list(records), ())
+def placements(records: dict[PeerName, ProjectRecord], *claims: DataClaim) -> Placements:
+    return Placements(FactIndex(Origin(ME, 1)), records, list(records), claims)
+
+
+@pytest.mark.parametrize("others", ["web", ""])
+@pytest.mark.parametrize(
+    ("generation", "has_data", "expected"), [(0, True, [SUCCESSOR]), (0, False, None), (1, True, None)]
+)
+def test_service_that_its_host_does_not_know_is_expected_if_it_has_data_and_was_not_removed(
+    others: str, generation: int, has_data: bool, expected: list[str] | None
+) -> None:
+    records = {VPS: record("vps", f"home=db,queue vps={others}"), SUCCESSOR: record("home", f"home=db vps={others}")}
+    claim = DataClaim("home", generation, project="shop", service="queue", peer=SUCCESSOR, has_data=has_data)
+    assert placements(records, claim).expected.get("queue") == expected
 
 
 def test_service_that_the_predecessor_never_knew_is_expected_on_a_host_without_a_declaration() -> None:
