@@ -175,12 +175,8 @@ class ClaimUpkeep:
                 claim = self._not_placed_here(before[service], record)
             else:
                 claim = self._without_file(before[service], published)
-            if claim is None:
-                continue
-            claim = self.storage.observed(claim)
-            if previous is not None and previous.generation != claim.generation:
-                claim = claimed_storage.with_earlier_of(claim, previous)
-            yield self._revised(claim, previous)
+            if claim is not None:
+                yield self._revised(self.storage.observed(claim), previous)
 
     def _unplaced(self, project: str, record: ProjectRecord, known: Sequence[DataClaim]) -> Iterator[DataClaim]:
         """Yield a first claim for each new service with data that plain Compose may start here, and has."""
@@ -220,6 +216,7 @@ class ClaimUpkeep:
                 has_data=claimed.has_data,
                 storage=claimed.storage,
             )
+            claim = claimed_storage.with_earlier_of(claim, (it for it in known if it.peer == me))
         else:
             claim = implied
         claim = replace(

@@ -7,7 +7,7 @@ the return of the original directory, ends that state.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -140,14 +140,14 @@ def sighted(claim: DataClaim, sightings: Sightings) -> dict[str, Sighting]:
 
 
 def storage_of(claim: DataClaim) -> dict[str, Storage]:
-    """Return the storage that a claim has used, by identity."""
+    """Return the storage that a claim has used, or whose earlier directories it remembers, by identity."""
     inodes = dict(zip(claim.used, claim.inodes, strict=False))
     directories = dict(zip(claim.used, claim.directories, strict=False))
     states = dict.fromkeys(claim.used, USED) | dict.fromkeys(claim.missing, MISSING)
     states |= dict.fromkeys(claim.emptied, EMPTIED) | dict.fromkeys(claim.lost, LOST)
-    earlier = {
-        name: tuple(filter(None, text.split(","))) for name, text in zip(claim.used, claim.earlier, strict=False)
-    }
+    texts = zip(_used_first(claim.used, claim.storage), claim.earlier, strict=False)
+    earlier = {name: tuple(text.split(",")) for name, text in texts if text}
+    states |= {name: UNUSED for name in earlier if name not in states}
     return {
         name: Storage(state, inodes.get(name, 0), directories.get(name, ""), earlier.get(name, ()))
         for name, state in states.items()
@@ -160,13 +160,14 @@ def with_storage(claim: DataClaim, storage: tuple[str, ...]) -> DataClaim:
     return _with_states(replace(claim, storage=storage), kept)
 
 
-def with_earlier_of(claim: DataClaim, previous: DataClaim) -> DataClaim:
-    """Return a claim that remembers the directories of the one that it follows. A mount point keeps its files."""
-    storage = storage_of(claim)
-    for identity, before in storage_of(previous).items():
-        if before.earlier and identity in storage:
-            present = storage[identity]
-            storage[identity] = _remembering(replace(present, earlier=before.earlier), present.directory)
+def with_earlier_of(claim: DataClaim, previous: Iterable[DataClaim]) -> DataClaim:
+    """Return a new claim that remembers what its paths have been under this host's others, as under a former name."""
+    storage = {
+        identity: Storage(earlier=it.earlier)
+        for other in sorted(previous, key=lambda other: other.rank)
+        for identity, it in storage_of(other).items()
+        if it.earlier and identity in claim.storage
+    }
     return _with_states(claim, storage)
 
 
@@ -208,15 +209,11 @@ def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Stor
         row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
     state = row[list(State).index(storage.state)]
     if storage.earlier or sighting.covers or state in (MISSING, LOST):
-        storage = _remembering(storage, sighting.covers, sighting.directory)
+        seen = [directory for directory in (sighting.covers, sighting.directory) if directory]
+        others = [directory for directory in storage.earlier if directory not in seen]
+        storage = replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
     storage = replace(storage, state=state)
     return replace(storage, inode=sighting.inode, directory=sighting.directory) if state is USED else storage
-
-
-def _remembering(storage: Storage, *directories: str) -> Storage:
-    seen = list(filter(None, directories))
-    others = [directory for directory in storage.earlier if directory not in seen]
-    return replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
 
 
 def _volume_finding(sighting: Sighting) -> Volume:
@@ -254,10 +251,15 @@ def _is_blank(claim: DataClaim, seen: Sightings, use: Use) -> bool:
     return all(name in seen and seen[name].inode and not seen[name].is_present for name in claim.storage)
 
 
+def _used_first(used: Collection[str], storage: Iterable[str]) -> tuple[str, ...]:
+    """Return the order of a claim's `earlier`."""
+    return (*used, *(identity for identity in storage if identity not in used))
+
+
 def _with_states(claim: DataClaim, storage: Mapping[str, Storage]) -> DataClaim:
     used = {identity: it for identity, it in storage.items() if it.state is not UNUSED}
     directories = tuple(it.directory for it in used.values())
-    earlier = tuple(",".join(it.earlier) for it in used.values())
+    earlier = tuple(",".join(storage.get(name, Storage()).earlier) for name in _used_first(used, claim.storage))
     return replace(
         claim,
         earlier=earlier if any(earlier) else (),

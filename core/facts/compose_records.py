@@ -85,4 +85,5 @@ class DataClaimRecord:
     emptied: tuple[str, ...] = ()
     """Those of `missing` that are still there, but have lost their files while no container used them."""
     earlier: tuple[str, ...] = ()
-    """For each of `used`, the directories that it has been since it was first missing, separated by commas."""
+    """For each of `used`, and then for the rest of `storage`, the directories that it has been since it was first
+    missing, separated by commas."""
