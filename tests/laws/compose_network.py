@@ -123,6 +123,9 @@ class Network:
         self.wait()
 
     def boot(self, machine: Machine, before_docker_responds: Callable[[], None] = lambda: None) -> None:
+        # It holds the links of its last run, also those to a machine that has died since.
+        if self.dead_peers:
+            self._replaced_us = self._world.now_us
         self._start(machine, before_docker_responds)
         self.wait(JOIN_MS)
         self.wait()

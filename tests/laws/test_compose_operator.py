@@ -26,6 +26,8 @@ RARE = {
     "the same, from a host that is left without a service": 300412,
     "a filled mount point after a forced start": 300797,
     "a placement that the host of the data has missed": 312590,
+    "the same under a new name, on a blank disk": 322665,
+    "a restored journal with a link to a removed host": 322806,
     "a forced start beside a renamed service": 302665,
 }
 """Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""
