@@ -33,6 +33,7 @@ from sim.report.timeline import show
 from sim.run import PROFILES, Report, Run, play, run_seed
 from sim.scenario import Scenario
 from sim.scenario_file import ScenarioError, dump, load
+from sim.scenario_help import scenario_help
 from sim.shrink import RUNS_MAX, NoViolationError, Shrunk, shrink
 from sim.shrink_liveness import shrink_failure
 
@@ -312,6 +313,8 @@ def _parser() -> argparse.ArgumentParser:
         description="Run whole networks in a deterministic simulator. A numeric seed determines every event of a run.",
         epilog="Example: weave sim explore --seeds 0:100",
     )
+    text = "list the settings, expectations and steps of a scenario, and exit"
+    parser.add_argument("--help-scenarios", action=_ScenarioHelp, nargs=0, help=text)
     verbs = parser.add_subparsers(metavar="VERB", required=True)
 
     def verb(name: str, action: Callable[[argparse.Namespace], int], text: str) -> argparse.ArgumentParser:
@@ -360,6 +363,14 @@ def _parser() -> argparse.ArgumentParser:
     command.add_argument("seed", type=_seed, metavar="SEED", help="seed of the scenario")
     _add_profile(command)
     return parser
+
+
+class _ScenarioHelp(argparse.Action):
+    """Prints the reference for scenarios and exits, as `--help` does."""
+
+    def __call__(self, parser: argparse.ArgumentParser, *_: object, **__: object) -> None:
+        print(scenario_help())
+        parser.exit()
 
 
 def _add_profile(parser: argparse.ArgumentParser) -> None:

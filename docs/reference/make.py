@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import argparse
-import ast
-import inspect
 import os
 import re
 import sys
 import textwrap
-from collections.abc import Callable, Iterator, Mapping
-from itertools import pairwise
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from unittest import mock
 
@@ -91,93 +88,6 @@ def _fact_priorities() -> list[str]:
     for priority in Priority:
         evictable = "Yes" if priority.is_evictable else "No"
         lines.append(f"| {priority.description} | {priority.reserved_size // 1024} | {evictable} |")
-    return lines
-
-
-def simulator_steps() -> str:
-    """Return `simulator-steps.md`."""
-    from sim.action import action_name, step_name
-    from sim.actions import ACTIONS
-    from sim.scenario import PARTS, HostSpec, Scenario
-
-    lines = [
-        "# Simulator steps and expectations",
-        "",
-        "See [Simulator](simulator.md) for scenarios, faults and invariants.",
-        "",
-        "## Scenario settings",
-        "",
-        *_settings_table(Scenario),
-        "",
-        "## Host settings",
-        "",
-        "These are the fields of `HostSpec`. Refer to other hosts by nickname or by index.",
-        "",
-        *_settings_table(HostSpec),
-        "",
-        "## Expectations",
-        "",
-        "`Expectation(at_ms, hosts, part, shows, never=False)` requires each of the hosts to have a line in that part",
-        "that matches `shows` as a whole. `...` matches any text, and an empty pattern requires that there is no line.",
-        "`never=True` inverts the result, and warns if the pattern matches only the start of a line. At or after",
-        "`until_ms`, an expectation is checked once the hosts have converged.",
-        "",
-        "| Part | Lines |",
-        "|---|---|",
-        *(f"| `{part}` | {text} |" for part, text in PARTS.items()),
-        "",
-        "## Steps",
-        "",
-        "Import the steps from `sim.actions`, whose docstrings describe the fields. `host` and each `Host` take a",
-        'nickname or an index, as in `Split(("home",))`. Other arguments without a type or default are strings.',
-        "",
-        "Files write a step's name in lower case with hyphens, as in `add-name`. They also accept former names, in",
-        "parentheses. Reports count steps by those.",
-        "",
-        "| Step | Effect |",
-        "|---|---|",
-    ]
-    for kind in ACTIONS.values():
-        former = f" (`{action_name(kind)}`)" if action_name(kind) != step_name(kind) else ""
-        summary = " ".join((kind.__doc__ or "").partition("\n\n")[0].split())
-        lines.append(f"| `{kind.__name__}({', '.join(_arguments(kind))})`{former} | {summary} |")
-    return "\n".join(lines) + "\n"
-
-
-def _arguments(step: type) -> Iterator[str]:
-    """Yield the arguments of a step, each with its type unless its default or the page's introduction gives that."""
-    from sim.action import field_types
-
-    for name, parameter in inspect.signature(step).parameters.items():
-        hint, default = field_types(step)[name], parameter.default
-        is_required = default is inspect.Parameter.empty
-        if name == "host" or (hint is str and is_required):
-            yield name
-        elif is_required:
-            yield f"{name}: {_type_name(hint)}"
-        elif type(default) is hint or isinstance(default, bool):
-            yield f"{name}={default!r}"
-        else:
-            yield f"{name}: {_type_name(hint)} = {default!r}"
-
-
-def _type_name(hint: object) -> str:
-    name = hint.__name__ if type(hint) is type else str(hint)
-    return name.replace("sim.action.HostIndex", "Host")
-
-
-def _settings_table(record: type) -> list[str]:
-    """Return a table of the fields of a dataclass that have docstrings, which only its source retains."""
-    (definition,) = ast.parse(inspect.getsource(record)).body
-    assert isinstance(definition, ast.ClassDef), "it is a class"
-    parameters = inspect.signature(record).parameters
-    lines = ["| Setting | Default | Meaning |", "|---|---|---|"]
-    for statements in pairwise(definition.body):
-        match statements:
-            case ast.AnnAssign(target=ast.Name(name)), ast.Expr(ast.Constant(str(docstring))):
-                default = parameters[name].default
-                default_text = "Required" if default is inspect.Parameter.empty else f"`{default!r}`"
-                lines.append(f"| `{name}` | {default_text} | {' '.join(docstring.split())} |")
     return lines
 
 
@@ -334,5 +244,4 @@ if __name__ == "__main__":
     (HERE / "cli.md").write_text(cli())
     (HERE / "metrics.md").write_text(metrics())
     (HERE / "http.md").write_text(http())
-    (HERE / "simulator-steps.md").write_text(simulator_steps())
     (HERE / "weave.1").write_text(man())

@@ -28,7 +28,6 @@ def test_the_reference_is_up_to_date(make: ModuleType) -> None:
         "cli.md": make.cli,
         "metrics.md": make.metrics,
         "http.md": make.http,
-        "simulator-steps.md": make.simulator_steps,
         "weave.1": make.man,
     }
     for name, generate in pages.items():

@@ -9,7 +9,7 @@ import re
 import signal
 import subprocess
 import sys
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 
 import pytest
@@ -19,9 +19,9 @@ from core.events import Event
 from core.replica import Replica
 from core.types import Instant
 from sim import cli
-from sim.actions import AllocateAddresses, HostIndex, Kill, Start
+from sim.actions import ACTIONS, AllocateAddresses, HostIndex, Kill, Start
 from sim.run import play, run_seed
-from sim.scenario import HostSpec, Scenario, Step
+from sim.scenario import PARTS, HostSpec, Scenario, Step
 from sim.scenario_file import dump, load
 
 ROOT = Path(__file__).parents[3]
@@ -272,3 +272,13 @@ def test_help_prints_the_usage_and_exits_with_status_zero(capsys: pytest.Capture
     assert cli.main(["explore", "--help"]) == 0
     assert "--seeds A:B" in capsys.readouterr().out
     assert "weave sim shrink" in cli.help_text()
+
+
+def test_help_for_scenarios_describes_every_setting_part_and_step(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.main(["--help-scenarios"]) == 0
+    text = capsys.readouterr().out
+    described = re.findall(r"^  (\w+).*\n {6}\S", text, re.MULTILINE)
+    settings = [field.name for record in (Scenario, HostSpec) for field in fields(record)]
+    assert described == [*settings, *PARTS, *(step.__name__ for step in ACTIONS.values())]
+    assert "\n  check_every_ms=1000\n      The interval between checks until faults end.\n" in text
+    assert "\n  Split(side: tuple[Host, ...])\n      A two-way partition between some hosts and all others.\n" in text
