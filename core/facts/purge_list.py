@@ -3,7 +3,7 @@
 The list is spread over the streams of the hosts that have purged (`core.membership.purge`), in parts of one fact each.
 Full parts move into archives: streams that are named after their content, never change, and belong to no peer.
 
-The list only grows. `docs/explanation/crdt.md` has the rule and its safety argument.
+The list only grows. `core.membership.purge` has the rule and its safety argument.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Reports the peers that this host sends traffic to, so that the agent can connect to them directly.
 
-This is needed only in a large network, whose hosts do not form a full mesh (`docs/explanation/large-networks.md`).
+This is needed only in a large network, whose hosts do not form a full mesh (`docs/explanation/transports.md`).
 """
 
 from __future__ import annotations
