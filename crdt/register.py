@@ -9,6 +9,10 @@ which of two concurrent changes wins, and nothing else. IDs name no host, so the
 
 `crdt.register_storage` decides which writes a host must keep, and `crdt.register_history` stores their histories.
 
+A counter per host (a version vector) would grow with every departed host, and a restored host would reuse its numbers.
+To stay small, a write lists only the highest IDs that it has seen, and counts all lower ones as seen. A host deletes
+its own write once another write has seen it and everything before it.
+
 Source: the multi-value register (Shapiro et al., 2011); hybrid logical clocks (Kulkarni et al., 2014).
 """
 

@@ -8,6 +8,10 @@ A container with NET_ADMIN may have changed its addresses before they are read, 
 ports claim one address, the first therefore keeps it until the caller has asked Docker (`confirm`).
 
 There is no saved state. A new agent fills new maps, and then replaces the programs of the previous one.
+
+A container may use an unassigned IP address or a new MAC address, so it can route, or hold a floating address. Its
+router advertisements are dropped. A port that the agent has not seen yet cannot take an assigned address either. Until
+the agent has seen it, its own address is not protected, and it can forge the source of IPv4 packets.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ The CLI uses the blocking `exchange`; daemons use `exchange_async` and `lines`. 
 `tcp://HOST:PORT`. `http_message.py` formats requests and parses responses.
 
 Every CLI command imports this module, so asyncio is imported only in the functions that need it.
+
+`http.client` does not fit, because it is only blocking, and the helper processes would need `aiohttp`.
 """
 
 from __future__ import annotations

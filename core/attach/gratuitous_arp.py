@@ -5,6 +5,9 @@ cannot always know whether an address was in use before, so it announces every a
 can be lost, so this module repeats them, at a limited rate: with exponential backoff for some seconds, and again when
 connectivity between hosts changes.
 
+Announcements are repeated for 15 seconds, because a path can fail briefly without being detected. Networks with more
+than 32 hosts repeat them less often.
+
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """
 

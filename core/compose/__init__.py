@@ -8,4 +8,8 @@
 5. Every start of a container is checked against the same claims, whoever starts it (`start_rule.py`). The plugin
    refuses; where Docker does not ask it, the agent stops the container (`start_guard.py`).
 6. No host resolves the name of a service on a host from which it was taken (`core.dns.withheld_names`).
+
+The decisions are tables over named states. `arrival.py` and `writable_layer.py` judge the other mounts and a
+container's own files, `newest_placement.py` which placement a command applies, and `job_releases.py` for which release
+a job counts.
 """

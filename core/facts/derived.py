@@ -7,6 +7,13 @@
 The functions must have no effects, and nobody may modify their results. The simulator compares every memo and index
 with a fresh value (`sim.checks.derived_state`).
 
+A few views are not pure, because they remember the recent past until the agent restarts:
+
+- Routes: The last graph, because it is rebuilt at a limited rate.
+- DNS: Which hosts were reachable a few seconds ago.
+- Policies and separations: The version in force, while a restored host has not published it again.
+- The firewall for the agents' ports: Every address at which a host was seen, until it is purged.
+
 Source: the tracked functions of Salsa; the indexers of client-go and of Cilium's statedb.
 """
 

@@ -4,6 +4,10 @@
 `established` has a copy of the open TCP connections among them. Both evict their least recently used entries, and may
 be full in normal operation, so metrics and `weave doctor` count only the recently used ones.
 `datagrams` and `move_count` belong to `bpf/port_clash.h`.
+
+When `flows` has evicted a UDP or SCTP entry, the client's next packet restores it; until then, the server's packets are
+lost. `established` keeps a copy until both ends have sent a FIN, or one an RST. When it is full, roughly the connection
+that has been idle longest loses its copy. A connection whose ends have vanished keeps its copy until that is evicted.
 """
 
 from __future__ import annotations

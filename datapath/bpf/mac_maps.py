@@ -6,6 +6,10 @@ to its own MAC address. The eBPF program `from_container` treats a frame as spoo
 
 `mac_subnets` has the subnets to which an address's non-IP and VLAN-tagged frames belong (`subnets.h`). It is an LPM
 trie with one entry for each subnet, and a shorter one for the address alone, which denies all other subnets.
+
+Unknown destinations are flooded, so that guests nested in a container get their frames. The bridge also floods known
+ones, because it forgets the addresses whose frames bypass it. `to_container` drops those copies, and `from_host` on the
+bridge avoids them for the host's own and routed packets, unless the bridge has other `tc` filters or another qdisc.
 """
 
 from __future__ import annotations

@@ -3,6 +3,16 @@
 `datapath.driver` calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables
 and per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the
 overlay are in nftables (`datapath.firewall.egress_policy`).
+
+Where a packet is evaluated depends on its destination:
+
+- A container on the same host: On leaving the sender, against the sender's and the receiver's policies.
+- A container on another host: On leaving the sender against its policies, and on arriving at the other host against the
+  receiver's.
+- A service that forwards to a container: On leaving the host's IP stack, after NAT.
+- An external address, or the container's own host unless that is a Kubernetes node: In the host's IP stack, by the
+  `weave-policy` nftables table.
+- Any, to or from a covered container on Docker's bridge: At the host end of its veth pair to that bridge.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ The kernel reports the namespace in which each veth pair ends. A foreign pair th
 primary interface, belongs to the same container. That needs neither an address nor a request to Docker.
 
 Interfaces are identified by the ifindex of their host end. Every method can raise OSError.
+
+Selectors on Docker's bridges match a local container by its address there, but only in packets that come from its own
+veth pair. A neighbour can therefore neither forge that address nor inherit it.
 """
 
 from __future__ import annotations

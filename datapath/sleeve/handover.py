@@ -9,6 +9,9 @@ socket:
 3. The new worker resumes the tunnels (`restore`). Meanwhile, the kernel queues frames for a few milliseconds.
 
 If the old worker hangs or uses a different message format, it is killed, and the agent recreates the tunnels.
+
+After a restart, the hosts negotiate new keys. They keep the old tunnel until the new one works, and accept packets on
+it for another 10 s.
 """
 
 from __future__ import annotations

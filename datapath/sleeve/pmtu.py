@@ -9,6 +9,15 @@ Containers remember an MTU for ten minutes, so they may only be told one that `i
 The module does no I/O and reads no clock. The caller sends a probe of the size that `tick` returns, and calls `acked`
 when the neighbour acknowledges it. Sizes are bytes of UDP payload, and multiples of 8.
 
+The search probes sizes from 544 bytes up to the MTU of the first link, and tries a larger one about every 30 s while it
+carries large packets. It adapts to a reduced path MTU within 6 s of the first large packet.
+
+Until a search has finished, such as after a restart or a key renewal, the sleeve fragments packets that do not fit,
+because Linux would remember the MTU from an ICMP error for ten minutes.
+
+A TCP packet that does not fit is resegmented. For one with the Don't Fragment bit, the sender receives an ICMP error,
+up to 100 times per second. Other packets are fragmented, and reassembled at the next host.
+
 Source: RFC 8899 (packetization layer path MTU discovery for datagrams); the search is binary, as in RFC 4821 §7.3.
 """
 

@@ -5,6 +5,11 @@ the framing on each connection.
 
 Anyone can connect, so a new connection is trusted only after an authenticated probe has arrived on it. Until then, its
 lifetime and memory are tightly limited, and the existing connection to that host stays in use.
+
+The `stream` transport uses a second connection to the control port. It starts with its own protocol identifier and the
+session ID in plaintext. The server closes the connection unless the first message is encrypted with that session's
+keys, and it authenticates every datagram individually. Up to 64 unauthenticated connections are allowed at a time, for
+5 s each.
 """
 
 from __future__ import annotations

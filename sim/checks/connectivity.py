@@ -10,6 +10,15 @@ Hosts must also have routes to each other, which is all that can be seen of host
 - not for `SETTLED_US`, however often something changes;
 - once nothing has changed for `SETTLED_US`, or `REWIRED_US` in a large network, not twice in a row, and no route twice
   at all. So a network that has converged stays so.
+
+A large network may take 75 s to become stable. Traffic is checked during faults with up to 16 running hosts, and is not
+required in these cases:
+
+- A host's agent is paused, or its disk or kernel is failing. This also affects the traffic that it relays.
+- A link loses more than 30% of its packets, blocks or keeps breaking TCP connections, or is too slow.
+- A connection has died silently, and has not timed out yet.
+- Neither host has a working target or remembered address for the other.
+- Reconnection takes longer, because an address has never responded, or more than eight hosts may be lost.
 """
 
 from __future__ import annotations

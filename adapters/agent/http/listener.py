@@ -5,6 +5,18 @@ connection that has been idle longest is closed to admit a new one. Unprivileged
 the agent's file descriptors nor lock out others. Large responses are streamed in chunks with backpressure, and only a
 few may be in progress at a time, which bounds the memory that slow clients can hold. Health probes have reserved
 connections, because a monitor takes a 503 for an outage.
+
+Together with `request_scheduling`, this limits local users as follows:
+
+- Connections per port: 128, of which 16 are reserved for `/healthz` and `/readyz`. At the limit, the client that has
+  been idle longest is disconnected.
+- Time to send a request: 10 seconds.
+- Time spent on views, such as the status: A quarter of the agent's main thread for snapshots, and a quarter of one CPU
+  for each queue. Concurrent requests for the same URL share one result.
+- Waiting views: 16 different ones per queue. Further requests get status 503, and `weave` retries them for about two
+  seconds.
+- Template evaluation (`weave report -f`): 500,000 steps, about one second.
+- Responses larger than 256 KiB: 8 at a time per port, for up to 2 minutes each.
 """
 
 from __future__ import annotations

@@ -5,6 +5,12 @@
 
 `BackgroundWork` runs long jobs on a worker thread, and shortens the GIL switch interval meanwhile, so that the event
 loop stays responsive.
+
+Views wait in four queues: health, summaries (the status, metrics and the queries of container runtimes), bulk output
+(the report, lists and explanations), and the map. The control socket has its own queues, without the limits for local
+users.
+
+A view shows every change that was acknowledged before its request.
 """
 
 from __future__ import annotations

@@ -5,6 +5,11 @@ IPv4 is preferred because its header is smaller.
 
 The route chooses the source address. If it differs from `--host`, each address is tried once more from `--host`, after
 all others: in a routed network, only that may be reachable, and peers may admit no other.
+
+A name lookup may take 30 s, which allows for silent name servers. If a name has several addresses, a further one is
+tried every 1.5 s, IPv4 first, up to four of each family.
+
+`aiohappyeyeballs` does not fit, because each attempt has its own source address and timeout.
 """
 
 from __future__ import annotations

@@ -4,6 +4,16 @@ An identity proves that its sender has a host key, and optionally the secret of 
 session and the sender's role, so they are worthless in any other connection. The state machine gets only the
 fingerprints of the verified keys, and decides whether they are members (`core.membership.lock`).
 
+If both sides set the flag for it, each sends an encrypted identity directly after its proof:
+
+    context  = role ‖ BLAKE2b(handshake key, transcript)
+    identity = host key       ‖ sign("weavenet host key 1" ‖ context)
+             ‖ invitation key ‖ sign("weavenet invitation 1" ‖ context ‖ host key)
+
+The invitation key is derived from the secret in the token, which is never sent. Without an invitation, that line is
+zeros. The context differs for each connection and side, so a signature cannot be replayed, relayed or reflected. The
+transcript covers the flag, so it cannot be stripped.
+
 Source: the SIGMA protocols (Krawczyk, 2003); CertificateVerify in TLS 1.3 (RFC 8446, section 4.4.3).
 """
 

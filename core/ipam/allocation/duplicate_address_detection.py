@@ -9,6 +9,13 @@ moves on to the next free address, and a request for that specific address is re
 An address counts as free if there is no reply within a few milliseconds: local devices reply within one, and remote
 ones within the round-trip time. A late reply cannot change the allocation, but appears in the status.
 
+The response decides as follows:
+
+- None within 10 ms: The address is allocated. A response within the next second is reported as a conflict.
+- A device responds: The next address is used, and this one is retried after five minutes. An explicit request for it is
+  rejected.
+- One device responds for 256 addresses: Requests are rejected with an error that includes its MAC address.
+
 Source: RFC 5227 §2.1. Its timeouts of several seconds are meant for networks without an allocator.
 """
 

@@ -6,6 +6,20 @@ avoids the recorded addresses while that is possible.
 
 A failure is noticed late, so every release is recorded while policies exist. The records are facts, so they survive a
 restart, and reach a host that is granted the address.
+
+Before a host reuses such an address, it does the following:
+
+- `weave`, and other subnets of `--ipalloc-range`: Uses its other addresses, and waits up to 5 seconds for a block from
+  a reachable host.
+- A Compose network: Uses the rest of its slots. With fewer than four slots, in a network of up to eight hosts, it waits
+  up to 8 seconds for a further one.
+
+These rules apply to both:
+
+- The address of the most recently attached container is reused first, because the unreachable host is least likely to
+  know it.
+- The records are deleted two to four minutes after all members are reachable.
+- A host keeps 1,024 records, or 128 in a network of more than 32 hosts.
 """
 
 from __future__ import annotations

@@ -5,6 +5,40 @@ is called a fence. It reports the last record that this host has received from t
 address range that the target grants in a later record. With a fence from every host, the remover knows which of the
 target's ranges went to live hosts, and can safely take the rest.
 
+The protocol has three steps:
+
+1. **Propose.** The removing host publishes a fact that lists the dead hosts. Every known host must respond, except the
+   dead hosts and those that were removed earlier and have been silent since. Each host computes this list from its own
+   facts, and waits until its list matches the remover's.
+2. **Fence.** Each host responds with the latest fact that it holds from the dead host. It also promises that, until the
+   takeover ends, it will accept no newer facts from that host, transfer nothing to it, and respond to no other remover.
+   The promise is written to disk before it is sent. Hosts that are down respond when they return.
+3. **Claim.** The remover fetches every fact of the dead host that any respondent holds, so it knows about every
+   transfer. It then claims the remaining blocks with a higher **generation**, which overrides any claim by the dead
+   host, even one that appears later. Other hosts see the change atomically.
+
+Concurrent events have these results:
+
+- Two hosts remove the same host: The one with the lower peer name continues. The other aborts and reports this.
+- The host returns before the takeover completes: Nothing is taken over while it is reachable, and the takeover is
+  aborted after ten seconds.
+- It returns, but the remover has failed meanwhile: Until the remover returns or is removed, the host gives no addresses
+  away, and receives none from the hosts that have responded. It still allocates its own.
+
+In a network with more than 32 hosts, a takeover has no time limit. That is safe, because a fence is stored on disk, and
+only the remover can lift it. A host that responded on Monday and is down on Tuesday cannot have accepted anything from
+the dead host in between. No step depends on a clock.
+
+While it waits, these events may happen:
+
+- New hosts join: They must respond too. Earlier responses remain valid.
+- Another host dies: The operator can add it. A group of dead hosts is removed once every host outside the group has
+  responded for all of them, so a host that responded before it died delays nothing.
+- A host that was declared dead returns: It keeps its addresses, and the takeover continues for the others. This takes
+  ten seconds, or two minutes if the host publishes no new fact.
+- The remover restarts: It asks all hosts again, because they may have responded to another remover in the meantime.
+- The remover dies: Another host must remove it together with the hosts that it was removing.
+
 Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
 

@@ -5,6 +5,9 @@ records the range as its own; only a refusal is sent as a message.
 
 Grants are sized by demand, because a host may disappear with everything that it owns. A host first gets a small block,
 and then twice what it already owns with each request, so a busy host needs only a few requests.
+
+The first block has 256 addresses, or 1/64 of the subnet if that is less, with a minimum of 4. A block is never more
+than half of the donor's largest free block.
 """
 
 from __future__ import annotations

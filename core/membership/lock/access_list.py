@@ -12,6 +12,16 @@ with the password until it hears of the lock, and would otherwise carry that new
 
 The view includes what this host has saved, so it never loses an entry, even if no stream has it for a while.
 
+The commands write these facts:
+
+- A lock, with a random tag: `weave lock` and `weave revoke`.
+- The lifting of a tag: `weave unlock`, for each lock that it knows.
+- The revocation of a key: `weave revoke`.
+- The position of a revoked host's stream: `weave revoke`, and a later one by `weave revoke --acknowledge`.
+- The cancellation of an invitation: `weave invite --cancel` and `weave revoke`.
+- The admission of a key: `weave lock` for each host, and the host that redeems an invitation.
+- An invitation: `weave invite`. It is kept until a week after it expires, or until its issuer is purged.
+
 Source: Shapiro et al., "A comprehensive study of convergent and commutative replicated data types" (2011).
 """
 

@@ -5,6 +5,13 @@ additional, ordinary connection that is not published, so it carries traffic onl
 routed over the published links until the direct path is up, and again when it fails or is closed, so traffic never
 waits for it.
 
+A host gets a direct path if containers send traffic to it during at least two of the last six seconds. ARP and
+neighbour discovery do not count, so a single ping does not open a connection.
+
+In a large network, the kernels also send an ARP request only to the host that has its address (`datapath/bpf/arp.h`).
+Hosts do not use proxy ARP, because addresses can move without the agent's knowledge, for example with keepalived. IPv6
+neighbour discovery is always broadcast, and a host that has just booted knows no addresses.
+
 Source: Tailscale, whose packets use a relay until a direct path is found.
 """
 

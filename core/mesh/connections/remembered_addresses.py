@@ -6,6 +6,16 @@ deleted when it leaves, or is removed or revoked. There are two kinds:
 - The address of an ordinary link. The link's own fact has it, so it is copied (`LastAddresses`) only when the link ends
   or moves. A network whose links are stable therefore stores and gossips nothing more.
 - The address at which a member has authenticated on a shared subnet (`SubnetPeerRecord`).
+
+A host dials these addresses at intervals that grow from 2 s to 12 s.
+
+- A host keeps the 16 most recent addresses, besides those on its LAN. Addresses that it has dialled itself come before
+  those from which it was dialled, and ephemeral hosts come last.
+- It stops dialling a member that has left, or was removed, revoked or separated, or whose Kubernetes node was deleted.
+  With `--no-discovery`, it remembers nothing.
+- An address may pass to a stranger, so the host identifies itself only after the member has. Without a password, it can
+  compare only the peer name. After a failed handshake, the interval grows to an hour.
+- These addresses cause no warning, and are not listed in `weave status targets` or `weave status connections`.
 """
 
 from __future__ import annotations

@@ -4,6 +4,15 @@ Each host connects to a few neighbours (`core.mesh.connections.neighbour_choice`
 links, over which all hosts route. It also opens unpublished connections to the hosts to which its containers keep
 sending traffic (`core.mesh.connections.direct_paths`). A connection that neither end needs is closed. Unreachable hosts
 are dialled by a changing sample of the others, so a partition heals as long as any pair of hosts can connect across it.
+
+Hosts are placed on six hash circles according to their peer names. Each host links to its predecessor and successor on
+every circle, and skips a host that does not respond for 10 seconds. The kernels forward packets along these links, in
+about four hops or fewer at 1,000 hosts.
+
+Hosts close the links that neither end selected, but never partition the network, even if a single pair of hosts
+connects two sites.
+
+A host changes its links at most every 4 seconds, because each change is sent to every host.
 """
 
 from __future__ import annotations

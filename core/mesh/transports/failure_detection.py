@@ -7,6 +7,15 @@ transport is up. The agent uses the result to fail over between transports.
 A transport is up while we receive the other host's probes, and those probes confirm that the other host receives ours.
 Probes are frequent while the transport carries traffic and rare otherwise, so an unused path costs almost nothing.
 
+The interval between probes depends on the state of the transport:
+
+- Carrying traffic, according to the kernel's counters: 250 ms.
+- Selected but idle: 5 s.
+- On standby, because a preferred transport is in use: 10 s.
+- Down: 2 s.
+
+Broadcast and multicast count as traffic from 10 packets per second.
+
 Source: BFD (RFC 5880 §6.8, asynchronous mode with its remote state; §6.6, demand mode).
 """
 

@@ -6,6 +6,14 @@ them, so a small probe substitutes for a full-size one while nothing calls the p
 In doubt, all probes have full size until the neighbour echoes the number of one in its stamp. If they are lost, the
 neighbour receives no probes at all, and detects that like any other failure. No timer is involved, so this works at any
 round-trip time.
+
+Only packets above 450 bytes, called large here, can exceed a path's MTU. `fastdp` probes are as large as the MTU in
+these cases:
+
+- After a large packet, until the neighbour confirms that such a probe has arrived.
+- Once a minute on a path that carries only small packets, and every 20 s on an idle one.
+- While `fastdp` is down, because only a full-size probe restores it. After 30 s, they stop unless small probes pass in
+  both directions. An MTU black hole therefore keeps costing traffic.
 """
 
 from __future__ import annotations

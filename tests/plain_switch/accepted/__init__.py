@@ -6,7 +6,7 @@
 
 A rule either keeps a step out of stories (`AVOIDED`), corrects what the twin saw (`CORRECTIONS`), ends a story whose
 networks have parted (`has_outlived_twin`), or lets a bystander overhear a frame (`OVERHEARD`). Keep each as narrow as
-possible. `docs/reference/limits.md` lists the limits and the faults.
+possible. `docs/reference/limits.md` lists the faults and the main limits, and refers to these rules for the others.
 
 `observation.Sighting` has no source port, because NAT may choose any.
 """

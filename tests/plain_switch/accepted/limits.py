@@ -1,4 +1,42 @@
-"""The documented limits of switching and NAT, including those that Linux bridges share."""
+"""The documented limits of switching and NAT, including those that Linux bridges share.
+
+The client's host resolves a clash of source ports by moving the later connection (`datapath/bpf/port_clash.h`), within
+these limits:
+
+- Only TCP and UDP are moved. An IPv6 packet may have up to five extension headers.
+- If both handshakes overlap, or the server's answer is lost, the later connection takes a second longer.
+- A UDP flow that has been idle for 30 seconds no longer holds its port. If the other flow takes that port, the idle one
+  is moved when it resumes, so the server sees a new source port.
+- A UDP flow to the server's own address can also lose its port if the client's host has no record of it. A host starts
+  to record outgoing datagrams at its first translated connection, so it knows an older flow only once the client sends
+  again. It keeps records for a quarter of its connection capacity, and evicts the least recently used.
+- After the host's conntrack table is flushed, a UDP flow may be moved although nothing clashes with it.
+- A TCP connection is reset if the client's route to the server changes from its host's gateway address to the direct
+  path.
+- A moved connection can break if a virtual machine migrates.
+- Two containers on one host that use each other's services and addresses from fixed UDP ports can see a wrong source,
+  or lose datagrams.
+- For a server on another port of the bridge, or behind the migration gateway, clashes are resolved only with
+  `br_netfilter`.
+
+A moved connection may get another port than the kernel would choose.
+
+A guest that migrates is affected as follows:
+
+- Without sending anything: Its old place is never forgotten, whereas a switch floods after five minutes, and a bridge
+  knows its own macvlans at once. ARP or neighbour discovery finds it, as does any frame that it sends.
+- Without announcing it, and then sends unicast: Only the sender's and the receiver's hosts learn the new place. The
+  others learn it from the guest's next broadcast or frame for them.
+- To a port of the bridge, on a host that drops `invalid` packets: Conntrack has not seen its TCP connections that
+  bypassed the bridge, so a FIN or RST is dropped until either end has sent data.
+- From a container, while it is connected to a service of that host: On another host, its replies are no longer
+  translated. On a port of the same bridge, they are translated only with `br_netfilter`. Linux bridges share this
+  limit.
+- While one of its connections has a moved source port: That connection can break if the guest is the client and changes
+  hosts, or if it is a server on a port of the bridge and arrives at or leaves the client's host.
+- From a container to a port of the bridge, or back: Its connections with a moved source port break, and clashes with
+  its older connections are not resolved.
+"""
 
 from __future__ import annotations
 
