@@ -6,6 +6,11 @@ Each query gets exactly one response.
 The servers are tried in order. The next server is queried immediately after an error, or after `FAILOVER_MS` without a
 response, because clients give up within seconds. A late response from an earlier server is still accepted.
 
+A server counts as down if it answers nothing, and loses two queries at least `SILENT_MS` apart. It then moves to the
+end of the list, and is probed every `UNRESPONSIVE_RETRY_MS`. A query tries the first four servers of that list, and
+then those of the file's first three that it has not tried, as the host itself would. For example, if the first of six
+servers is down, a query tries servers 2 to 5, and then server 1.
+
 A positive answer from any server is used at once. A negative answer (NXDOMAIN or NODATA) is held back until every
 server that is listed earlier has had `SILENT_MS` to respond to this query, because that server may know private names.
 This includes a server that is considered down: it may have recovered, or lose only the queries for some names. Only an
@@ -15,7 +20,12 @@ A query is forwarded over the transport on which it arrived, because a client us
 truncated. If no server answers such a query over TCP, the query is retried over UDP. That may still yield the complete
 response, because some servers send UDP responses that exceed the client's UDP size limit.
 
-A container's relay has only a few TCP sockets. While they are busy, a query is tried over UDP, and queues for one.
+A container's relay forwards two different TCP queries at a time. While its sockets are busy, a query is tried over UDP,
+and queues for one.
+
+Beyond `DUPLICATES_MAX` equal queries, further ones share their response (`equal_queries.py`). Without one, they get
+SERVFAIL after 1.5 to 3 seconds, or later through a relay. Beyond `SAME_QUESTION_MAX`, they get SERVFAIL at once, as
+does the oldest query at `IN_FLIGHT_MAX`.
 """
 
 from __future__ import annotations
