@@ -110,7 +110,7 @@ test-migration: weave-net-programs privileges $(READY)-machines $(READY)-test
 weave-net-programs:
 	@test -e "$$WEAVE_NET_DIR/images.tar" -o -e "$$WEAVE_NET_DIR/kubernetes-images.tar" || { \
 		echo "make: these tests run a real Weave Net, but WEAVE_NET_DIR names no directory with its images." \
-		"CONTRIBUTING.md lists the files that it must have." >&2; exit 1; }
+		"tests/README.md lists the files that it must have." >&2; exit 1; }
 
 # Every simulator profile on fresh seeds, for MINUTES in total or for SEEDS seeds each. FIRST_SEED repeats a run.
 MINUTES := 20
