@@ -1,6 +1,7 @@
 """Finds the differences between two observations, and recognises those that the manual lists.
 
-`DOCUMENTED` has one rule for each row of the table in `MANUAL`. A rule accepts only the answer that its row describes.
+`DOCUMENTED` has one rule for each row of the tables in `SECTION` of `MANUAL`. A rule accepts only the answer that its
+row describes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,8 @@ from tests.docker.versions.comparison.observation import (
     Unreachable,
 )
 
-MANUAL = Path(__file__).parents[4] / "docs/reference/docker-differences.md"
+MANUAL = Path(__file__).parents[4] / "docs/how-to/docker.md"
+SECTION = "Differences from Docker's own networks"
 NXDOMAIN = frozenset({"NXDOMAIN"})
 
 
@@ -91,7 +93,8 @@ def differences(docker: Answers, ours: Answers, projects: Projects, containers: 
 
 def manual_rows() -> list[str]:
     """Return the first cell of each row of the manual's tables."""
-    rows = [line.split("|")[1].strip() for line in MANUAL.read_text().splitlines() if line.startswith("| ")]
+    section = MANUAL.read_text().partition(f"\n## {SECTION}\n")[2].partition("\n## ")[0]
+    rows = [line.split("|")[1].strip() for line in section.splitlines() if line.startswith("| ")]
     return [row for row in rows if row != "Subject"]
 
 
