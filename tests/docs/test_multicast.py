@@ -6,6 +6,7 @@ import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -17,6 +18,7 @@ from tests.support.download_cache import UnavailableError
 
 pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE = DOCS / "how-to" / "multicast.md"
+MDNS = Path(__file__).parent / "recipes" / "mdns.md"
 MAINTAINER_SCRIPTS = """
 mkdir -p /run
 echo avahi:x:100:100::/run/avahi-daemon:/bin/false >>/etc/passwd; echo avahi:x:100: >>/etc/group
@@ -44,6 +46,7 @@ def host2(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
             shell.run(f"docker run --net=none --name setup unpacked sh -c '{MAINTAINER_SCRIPTS}'")
             shell.run("docker commit setup tools")
         run_page(PAGE, shells)
+        run_page(MDNS, shells)
         yield shells["host2"]
 
 

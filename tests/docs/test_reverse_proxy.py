@@ -7,6 +7,7 @@ import os
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -36,8 +37,12 @@ SOCKET_PIDS = (
 """Prints the running processes of this host's discovery socket."""
 LAUNCH = "weave launch --share-labels traefik."
 PAGE = DOCS / "how-to" / "reverse-proxy.md"
-COMPOSE_SECTION = "Publish Compose projects with Traefik"
-"""`test_compose.py` runs this section."""
+SECTIONS = (
+    (PAGE, "Share the labels"),
+    (Path(__file__).parent / "recipes" / "traefik.md", "Publish containers without Compose"),
+    (PAGE, "Scrape containers with Prometheus"),
+)
+"""The sections that are run, in order. `test_compose.py` runs the one on Compose projects."""
 NGINX_CONFIG = """daemon off; master_process off; user root; pid /dev/shm/pid; error_log stderr; events {}
 http { access_log off; client_body_temp_path /dev/shm; proxy_temp_path /dev/shm; fastcgi_temp_path /dev/shm;
 uwsgi_temp_path /dev/shm; scgi_temp_path /dev/shm; SERVER }"""
@@ -66,9 +71,11 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         shells["host1"].run("docker run -d --name early -v /run/weave-discovery:/discovery:ro alpine sleep 3600")
         shells["host1"].run("weave launch")
         shells["host2"].run("weave launch host1")
-        for example in examples(PAGE.read_text("utf-8"), "vps"):
-            if example.section != COMPOSE_SECTION:
-                run_example(example, {"vps": shells["host1"], "home2": shells["host2"]}, PAGE)
+        for page, section in SECTIONS:
+            blocks = [block for block in examples(page.read_text("utf-8"), "vps") if block.section == section]
+            assert blocks, f"{page.name} lacks the section {section}"
+            for block in blocks:
+                run_example(block, {"vps": shells["host1"], "home2": shells["host2"]}, page)
         yield Hosts(machines, *shells.values())
 
 

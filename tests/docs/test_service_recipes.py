@@ -12,7 +12,7 @@ import pytest
 
 from tests.docs.example_runner import DOCS
 from tests.docs.example_runner import pytestmark as requirements
-from tests.docs.examples import examples
+from tests.docs.examples import FENCE, Example, examples
 from tests.docs.home_network import ACME, ADDRESSES, SERVER, HomeNetwork, home_network
 from tests.docs.tutorial_reader import follow
 from tests.support import debian_root
@@ -22,6 +22,8 @@ from tests.support.docker_host import eventually
 
 pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE, SECTION = DOCS / "how-to" / "services.md", "Forward ports between a server and a home"
+RECIPES = Path(__file__).parent / "recipes" / "services.md"
+"""The further recipes, of which the page shows only the service commands."""
 NAS, PLAYERS = "192.168.1.20", 20
 GAME = """
 import signal, socket, sys
@@ -74,14 +76,12 @@ def network(tmp_path: Path) -> Iterator[HomeNetwork]:
 
 
 def test_recipes_work_from_behind_a_nat_through_a_move_and_reboots(network: HomeNetwork) -> None:
-    for example in examples(PAGE.read_text("utf-8"), SERVER):
-        if example.section != SECTION:
-            continue
+    for page, example in _blocks():
         if "service import" in example.text:
             _start_nas(network)
         if "redis-cli" in example.text:
             network.shells["home2"].run(f'redis-cli() {{ chroot {debian_root.applications()} redis-cli "$@"; }}')
-        follow(example, network)
+        follow(example, network, page)
         if "service export game" in example.text:
             _check_players(network, "home1")
         if "service export mqtt" in example.text:
@@ -94,6 +94,17 @@ def test_recipes_work_from_behind_a_nat_through_a_move_and_reboots(network: Home
     network.hosts[SERVER]("weave", "service", "rm", "game", "nas", "mqtt")
     remains = "ip -4 -o addr show dev weave; nft list tables | grep -E 'weave-(edge|services)' || :"
     eventually(lambda: not any(host("sh", "-c", remains) for host in network.hosts.values()), "no address or rule")
+
+
+def _blocks() -> list[tuple[Path, Example]]:
+    """Return the blocks of the game server, and then those of the other recipes, each with its file."""
+    page, recipes = PAGE.read_text("utf-8"), RECIPES.read_text("utf-8")
+    game = [example for example in examples(page, SERVER) if example.section == SECTION]
+    assert game, f"{PAGE.name} lacks the section {SECTION}"
+    section = page.partition(f"\n## {SECTION}\n")[2].partition("\n## ")[0]
+    not_run = [text for _, info, text in FENCE.findall(section) if info == "sh" and text not in recipes]
+    assert not not_run, f"{RECIPES.name} must run each command of the page that names no host"
+    return [*((PAGE, example) for example in game), *((RECIPES, example) for example in examples(recipes, SERVER))]
 
 
 def _check_players(network: HomeNetwork, game_host: str) -> None:
