@@ -1,4 +1,30 @@
-"""Lists what `weave compose-up` does only with `--force`. It performs no I/O."""
+"""Lists what `weave compose-up` does only with `--force`. It performs no I/O.
+
+Each change is followed by the reason why it is refused:
+
+- A service with data gets another host, without `--send-to`. It would start empty. If that host has older files, it
+  would start on those.
+- A volume or directory that the service has used on this host is gone. It would start empty. A restored volume also
+  needs `--force` once.
+- A service with data gets several hosts, or a replicated service gets its first volume. Each replica would have its own
+  data. This is also refused in a new installation.
+- A directory was emptied while no container used it. Its files may have been deleted by mistake.
+- Services that share a volume or a directory get different hosts. Each host would have its own files.
+- A service would lack one of its read-only mounts or network shares. It would start with an empty directory.
+- A service would start here although another host has taken it over. This host has missed a move, and its data is
+  outdated.
+- The first placement puts a service elsewhere, although this host has its volume or files. It may have run here before
+  `docker compose down`.
+- The command runs in another checkout, where a service would get other storage, as with `./data`. Its data is still in
+  the first checkout. A directory that you have moved with its data needs no `--force`.
+- A renamed service gets another host, or would lose its anonymous volume. It is recognised by its storage, and then
+  treated as under its former name.
+- The containers were created with `-f`, `--env-file` or `-p`, or mount something else than the files say. The command
+  would recreate them without those settings. It prints what to put into `.env`.
+- `weave.yaml` from `weave compose-override` has settings of your own. The command replaces that file.
+- The project has another name here, or the placement does not name this host. The project would get other volumes, or
+  this host would run nothing.
+"""
 
 from __future__ import annotations
 
