@@ -1,4 +1,4 @@
-"""Checks the simulator's invariant I53 during a run: the times and the costs that `docs/how-to/homes.md` promises.
+"""Checks the simulator's invariant I53 during a run: the times and the costs that the manual gives for hole punching.
 
 - A pair that can be linked is linked within a minute. If it has been trying in vain, it may wait twice as long as that
   in addition, because the interval between attempts grows. The same holds for new keys after a clock has jumped.

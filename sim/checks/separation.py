@@ -6,7 +6,7 @@ The expectations follow from the commands, their responses and the TCP connectio
 target, or where they were last connected. Only a printed separation excuses them, until a target joins its groups.
 
 **Apart.** The groups that a command has printed while all hosts were connected stay apart once no connection is left
-between them. As `docs/how-to/hosts.md` says, that ends if a host is connected or launched to another group or restored
+between them. As the manual says, that ends if a host is connected or launched to another group or restored
 from an older backup, or if a host leaves before the connections have closed.
 """
 
