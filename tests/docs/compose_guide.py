@@ -33,6 +33,8 @@ from tests.support.namespace_machine import ClusterMachine
 
 LAPTOP, LAPTOP_ADDRESS = "laptop", "203.0.113.9"
 REGISTRY = f"{ACME}:5000"
+RECIPES = Path(__file__).with_name("compose_recipes.md")
+"""The commands for what the guide only describes. It takes the place of a page's name."""
 SSHD = "/usr/sbin/sshd"
 COMPOSE_PLUGIN = "usr/libexec/docker/cli-plugins/docker-compose"
 """In Debian unstable. Ansible rejects the tutorial's build of Compose, whose plugin reports the version `dev`."""
@@ -69,7 +71,7 @@ docker volume ls -q | xargs -r docker volume rm; rm -f /var/lib/weave-compose/*.
 {remove_contents("/root")}"""
 
 
-def blocks(page: str, *sections: str, without: tuple[str, ...] = ()) -> list[Example]:
+def blocks(page: str | Path, *sections: str, without: tuple[str, ...] = ()) -> list[Example]:
     """Return the blocks of a how-to guide: those of some sections, or else those of all but some."""
     every = examples((DOCS / "how-to" / page).read_text("utf-8"), SERVER)
     assert {*sections, *without} <= {example.section for example in every}, f"{page} lacks a section"
@@ -110,12 +112,12 @@ class Guide:
         for shell in (self.shells[name] for name in ADDRESSES):
             eventually(lambda shell=shell: _knows_all_hosts_and_no_project(shell), "a network without projects")
 
-    def follow(self, page: str, *sections: str, without: tuple[str, ...] = ()) -> None:
+    def follow(self, page: str | Path, *sections: str, without: tuple[str, ...] = ()) -> None:
         """Do what a reader does with the `blocks` of a page."""
         for example in blocks(page, *sections, without=without):
             self.run(page, example)
 
-    def run(self, page: str, example: Example) -> None:
+    def run(self, page: str | Path, example: Example) -> None:
         """Do what a reader does with one block."""
         follow(example, self.network, Path(page))
 

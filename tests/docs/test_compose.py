@@ -15,8 +15,7 @@ import pytest
 import yaml
 
 from tests.docs import proxy_images
-from tests.docs.compose_guide import LAPTOP, Guide, blocks, compose_guide
-from tests.docs.example_runner import DOCS
+from tests.docs.compose_guide import LAPTOP, RECIPES, Guide, blocks, compose_guide
 from tests.docs.example_runner import pytestmark as requirements
 from tests.docs.examples import FENCE
 from tests.docs.home_network import ADDRESSES, SERVER
@@ -25,10 +24,10 @@ from tests.support.docker_host import eventually
 from tests.support.download_cache import UnavailableError
 
 pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
-SPREADING, UPDATES, STORAGE, TOOLS = "compose.md", "compose-update.md", "compose-storage.md", "compose-tools.md"
-SPREAD, RENAME = "Spread a project", "Rename a host"
+SPREADING, UPDATES, STORAGE = "compose.md", "compose-update.md", "compose-storage.md"
+SPREAD, FIXED_SUBNET = "Spread a project", "Spread a project with a fixed subnet"
 REMOVE, UNINSTALLED = "Remove a project", "Remove a placement without weavenet"
-SSH = "Reach hosts behind NAT with SSH"
+SSH, TOOLS = "Reach hosts behind NAT with SSH", "Run a project from other tools"
 BACK_UP, RESTORE = "Back up a database", "Restore the database on another host"
 INTRODUCTION = ""
 ORDER = "docker exec shop-db-1 redis-cli get order"
@@ -58,7 +57,7 @@ def with_postgres(machines: Guide) -> Guide:
 @pytest.fixture
 def orders(with_postgres: Guide) -> Guide:
     with_postgres.start_over()
-    with_postgres.follow(STORAGE, "Recover from a lost host")
+    with_postgres.follow(RECIPES, "Create a project with PostgreSQL")
     return with_postgres
 
 
@@ -82,12 +81,15 @@ def test_a_database_keeps_its_data_through_a_failed_backup_a_restore_and_a_move(
 
 
 def test_traefik_publishes_a_project_of_another_host_and_monitoring_names_a_stopped_service(guide: Guide) -> None:
-    guide.follow("monitoring.md")
+    guide.follow("monitoring.md", "Check a Compose project", "Uptime monitors", "Prometheus and Grafana")
     guide.follow("reverse-proxy.md", "Share the labels", "Publish Compose projects with Traefik")
 
 
 def test_projects_with_a_fixed_subnet_or_a_cluster_are_spread_and_one_returns_to_a_host(guide: Guide) -> None:
-    guide.follow(SPREADING, without=(SPREAD, RENAME, REMOVE, UNINSTALLED))
+    guide.follow(RECIPES, "Create a project with a fixed subnet")
+    guide.follow(SPREADING, FIXED_SUBNET)
+    guide.follow(RECIPES, "Check the fixed address", "Run a cluster")
+    guide.follow(SPREADING, without=(SPREAD, FIXED_SUBNET, REMOVE, UNINSTALLED))
     home1 = guide.shells["home1"]
     assert home1.run("docker compose ps --services") == "db\nweb"
     assert home1.run("docker network inspect --format '{{.Driver}}' shop_default") == "bridge"
@@ -98,7 +100,7 @@ def test_a_renamed_host_keeps_its_containers(guide: Guide) -> None:
     started = "docker inspect --format '{{.State.StartedAt}}' $(docker ps -q)"
     before = [guide.shells[name].run(started) for name in ADDRESSES]
     try:
-        guide.follow(SPREADING, RENAME)
+        guide.follow(RECIPES, "Rename a host")
         guide.shells["home1"].run("weave compose-up")
         assert [guide.shells[name].run(started) for name in ADDRESSES] == before
     finally:
@@ -109,7 +111,7 @@ def test_the_ssh_loop_updates_hosts_behind_a_nat_and_stops_at_a_bad_release(guid
     laptop, home2, server = (guide.shells[name] for name in (LAPTOP, "home2", SERVER))
     laptop.run(f"if ssh -o ConnectTimeout=1 {ADDRESSES['home1']} true; then echo 'the NAT is open'; false; fi")
     guide.release("nginx:alpine", serving("second"))
-    for example in blocks(UPDATES):
+    for example in blocks(UPDATES, without=(TOOLS,)):
         if example.section == "Change the Compose file" and "weave compose-up" in example.text:
             assert home2.run(RELEASE) == "second" != server.run(RELEASE)
         elif example.fails:
@@ -118,6 +120,8 @@ def test_the_ssh_loop_updates_hosts_behind_a_nat_and_stops_at_a_bad_release(guid
         elif "sh deploy.sh" in example.text:
             guide.release("nginx:alpine", serving("third"))
         guide.run(UPDATES, example)
+        if example.fails:
+            guide.follow(RECIPES, "Check the replicas after a bad release")
     assert server.run(RELEASE) == "third"
     assert guide.shells["home1"].run("docker exec shop-db-1 redis-cli get schema") == "2"
 
@@ -132,16 +136,15 @@ def test_the_forms_for_other_tools_start_only_the_services_of_their_host(guide: 
     except UnavailableError as error:
         pytest.skip(f"THE FORMS FOR OTHER TOOLS ARE NOT TESTED: {error}")
     guide.shells[LAPTOP].run(f"PATH={ansible}:$PATH; export LC_ALL=C.UTF-8")
-    guide.follow(UPDATES, SSH)
-    repair = "Repair a bypassed placement"
-    guide.follow(TOOLS, without=(repair,))
+    guide.follow(UPDATES, SSH, TOOLS)
+    guide.follow(RECIPES, "Configure other tools")
     home2 = guide.shells["home2"]
     for form in (_as_systemd, _as_komodo, _as_portainer, _as_dockge):
         home2.run("docker compose down")
         home2.run(f"(cd /; {form(guide)})")
         assert home2.run(CONTAINERS) == "shop-web-1 running", form.__name__
         home2.run("until docker exec shop-web-1 ping -c 1 db; do sleep 0.5; done")
-    guide.follow(TOOLS, repair)
+    guide.follow(RECIPES, "Repair a bypassed placement")
     health = "curl -s 'http://127.0.0.1:6784/healthz?project=shop&level=warning'"
     eventually(lambda: '"healthy": true' in guide.shells[SERVER].run(health))
     assert home2.run(CONTAINERS) == "shop-web-1 running"
@@ -210,7 +213,7 @@ def _counts_that_the_client_saw(guide: Guide) -> set[str]:
 
 
 def _as_systemd(guide: Guide) -> str:
-    """Return the commands with which the page's unit starts, stops and starts again."""
+    """Return the commands with which the recipe's unit starts, stops and starts again."""
     home2, path = guide.shells["home2"], "/etc/systemd/system/shop.service"
     assert home2.run(f"systemd-analyze verify {path}") == ""
     unit = configparser.ConfigParser()
@@ -233,8 +236,8 @@ def _as_portainer(_guide: Guide) -> str:
 
 
 def _as_dockge(guide: Guide) -> str:
-    """Return commands that run Compose in a container with the page's mounts."""
-    page = (DOCS / "how-to" / TOOLS).read_text("utf-8")
+    """Return commands that run Compose in a container with the recipe's mounts."""
+    page = RECIPES.read_text("utf-8")
     (mounts,) = (yaml.safe_load(text)["volumes"] for _, language, text in FENCE.findall(page) if language == "yaml")
     image = proxy_images.image_of(guide.compose)
     guide.network.hosts["home2"]("docker", "import", "-", "manager", data=image)

@@ -20,12 +20,10 @@ from tests.docs.machines import HOSTS, Machines, Shell
 PAGES = (*sorted(DOCS.glob("tutorial/*.md")), *sorted(DOCS.glob("how-to/*.md")))
 WITH_OWN_TESTS = (
     "compose-storage.md",
-    "compose-tools.md",
     "compose-update.md",
     "compose.md",
     "home-and-server.md",
     "laptop.md",
-    "monitoring.md",
     "multicast.md",
     "partition.md",
     "reverse-proxy.md",
@@ -33,6 +31,9 @@ WITH_OWN_TESTS = (
 """Like README, these pages need further programs, and have test files of their own."""
 SECTIONS_WITH_OWN_TESTS = (
     ("hosts.md", "Replace the server"),
+    ("monitoring.md", "Check a Compose project"),
+    ("monitoring.md", "Uptime monitors"),
+    ("monitoring.md", "Prometheus and Grafana"),
     ("services.md", "Forward ports between a server and a home"),
 )
 CHECKOUT = "checkout"
@@ -51,9 +52,13 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machines]:
 
 def _in_order() -> list[Path]:
     """Return all pages, those that need Docker last: agents start sooner on hosts without it."""
-    return sorted(
-        (page for page in PAGES if page.name not in WITH_OWN_TESTS),
-        key=lambda page: "docker " in page.read_text("utf-8"),
+    return sorted((page for page in PAGES if page.name not in WITH_OWN_TESTS), key=_mentions_docker)
+
+
+def _mentions_docker(page: Path) -> bool:
+    sections = (section.partition("\n") for section in page.read_text("utf-8").split("\n## "))
+    return any(
+        "docker " in text for heading, _, text in sections if (page.name, heading) not in SECTIONS_WITH_OWN_TESTS
     )
 
 
