@@ -33,7 +33,7 @@ from tests.support.namespace_machine import ClusterMachine
 
 LAPTOP, LAPTOP_ADDRESS = "laptop", "203.0.113.9"
 REGISTRY = f"{ACME}:5000"
-RECIPES = Path(__file__).with_name("compose_recipes.md")
+RECIPES = Path(__file__).parent / "recipes" / "compose.md"
 """The commands for what the guide only describes. It takes the place of a page's name."""
 SSHD = "/usr/sbin/sshd"
 COMPOSE_PLUGIN = "usr/libexec/docker/cli-plugins/docker-compose"
