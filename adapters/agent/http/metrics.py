@@ -114,7 +114,7 @@ SECTIONS = (
     (
         "Peers",
         "A figure that is [unknown](../how-to/monitoring.md#link-quality) has no series. In a "
-        "[large network](../explanation/large-networks.md), traffic is reported only for neighbours, "
+        "[large network](../explanation/transports.md#large-networks), traffic is reported only for neighbours, "
         "`weave_peer_relayed` also for the peers that a NAT keeps from being neighbours, and path changes only from "
         "a peer's first one.",
         PEER_METRICS,
