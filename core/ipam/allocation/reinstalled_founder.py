@@ -6,6 +6,12 @@ within ten minutes, this module returns the host to that network's division of t
 
 The addresses that the host allocated in the meantime are kept, and marked as provisional. If another host already uses
 one of them, `core.attach.renumbering` gives the local container a new address.
+
+The host abandons its ring only if all of the following are true:
+
+- It was launched without peers and without `--ipalloc-init`.
+- Its ring is less than 10 minutes old and has never been shared with another host.
+- The other ring has the same IP range and has had several owners.
 """
 
 from __future__ import annotations

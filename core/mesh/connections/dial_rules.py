@@ -12,6 +12,13 @@
 
 The first two rules are the operator's wish, and always apply. The others skip the peers of `_exclusions`, and in a
 large network the reachable peers that `sparse_graph` has not selected. The first rule that yields an address counts.
+
+After `weave forget`, `_discovered` still applies, but the later rules only while no third host relays between the two.
+`hole_punching` dials on its own, and also accepts only the member at which it aims.
+
+Public addresses are dialled after the member's other addresses have had a head start of 6 s. With a password, a host
+that has dialled such an address on its own keeps trying the private address that it used before, every 15 to 19 s. The
+connection moves back when that works again.
 """
 
 from __future__ import annotations
