@@ -7,6 +7,13 @@
     print(explore(range(300)))                  # run many seeds on all CPUs
 
 These names are the public API for scripts and notebooks. See `docs/tutorial/simulator.md`.
+
+That page lists what the seeds cannot see. These smaller gaps are covered by other tests:
+
+- A sleeve process hangs only together with its agent. Tests with real agents cover the other case.
+- Handshakes take their round trips, but have no rate limit. Unit tests cover password guesses.
+- No step changes the MTU. A scripted simulation does.
+- Seeds mix only this version and an imitated later one. Scripted simulations and system tests run released code.
 """
 
 from __future__ import annotations
