@@ -4,7 +4,10 @@
 
 - attachment: The record of an attached container: its interface, MAC address and IP addresses.
 - claim: In `core.ipam`, an ownership record. In `core.compose`, a data claim.
+- covered: Of a container: a policy selects it, and so also applies to its veth pairs to Docker's bridges.
 - declaration: The placement of a Compose project that one host has applied, as its agent publishes it.
+- DNS relay: The manual's DNS forwarder: sockets in a container's network namespace at which the DNS server answers its
+  queries, and from which it forwards the others to the container's own servers.
 - Docker endpoint: A container's interface in Docker's plugin API.
 - grant: The transfer of a block from its owner to another host.
 - held link: A link that is kept for 60 seconds after its session ends, in case the neighbour's agent is only
