@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch.token import decode
-from tests.docs.example_runner import DOCS, ROOT, run_example
+from tests.docs.example_runner import DOCS, ROOT, run_example, run_page
 from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import Example, examples
 from tests.docs.machines import HOSTS, Machines, Shell
@@ -36,6 +36,8 @@ SECTIONS_WITH_OWN_TESTS = (
     ("monitoring.md", "Prometheus and Grafana"),
     ("services.md", "Forward ports between a server and a home"),
 )
+RECIPES = {"policy.md": Path(__file__).parent / "recipes" / "policy.md"}
+"""By page, further examples that run after it, on the hosts that it has set up."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
 
@@ -87,6 +89,8 @@ def test_documentation_examples_run_and_print_the_documented_output(page: Path, 
                 _set_up_podman_5(machines, host, shells[host], stack)
         for example in blocks:
             run_example(example, shells, page)
+        if page.name in RECIPES:
+            run_page(RECIPES[page.name], shells)
 
 
 def test_commands_printed_by_a_secure_launch_produce_an_encrypted_network(machines: Machines) -> None:
