@@ -23,7 +23,7 @@ from tests.support.docker_host import eventually
 pytestmark = [pytest.mark.nightly("a long guide"), *requirements]
 PAGE, SECTION = DOCS / "how-to" / "services.md", "Forward ports between a server and a home"
 RECIPES = Path(__file__).parent / "recipes" / "services.md"
-"""The further recipes, of which the page shows only the service commands."""
+"""The further recipes, of which the page shows only the import of the NAS."""
 NAS, PLAYERS = "192.168.1.20", 20
 GAME = """
 import signal, socket, sys
