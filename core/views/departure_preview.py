@@ -11,8 +11,9 @@ from functools import cached_property
 
 from core.compose.claim_facts import claims_in_force
 from core.effects import Refusal
+from core.facts.membership import has_left
 from core.ipam.address_range import amount
-from core.ipam.removal.quorum import has_left, required_voters
+from core.ipam.removal.quorum import required_voters
 from core.ipam.removal.receipts import isolation_refusal
 from core.ipam.removal.takeover import resolve_targets
 from core.services.command_text import move_advice
@@ -183,7 +184,7 @@ def _absent_voters(snapshot: Snapshot, targets: Iterable[PeerName]) -> str:
     context, labels = snapshot.context, PeerLabels(snapshot.context)
     voters = required_voters(context, targets) if _addresses_by_owner(snapshot) else ()
     absent = [
-        f"{labels.of(peer)} (has left)" if has_left(context, peer) else labels.of(peer)
+        f"{labels.of(peer)} (has left)" if has_left(context.facts, peer) else labels.of(peer)
         for peer in voters
         if peer != context.me and not context.network.reachable(peer)
     ]
