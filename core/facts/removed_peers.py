@@ -6,10 +6,11 @@ A removed peer owns no address ranges and holds no leases. `core.facts.stream_po
 from __future__ import annotations
 
 from core.context import Context
-from core.facts.keys import home_key, retired_key
+from core.facts.keys import retired_key
+from core.facts.membership import membership_of
 from core.facts.purge_list import Position as Position
 from core.facts.stream_positions import last_position
-from core.facts.types import HomeRecord, RetiredRecord, put
+from core.facts.types import RetiredRecord, put
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import Change
@@ -28,14 +29,8 @@ def position(context: Context, peer: PeerName) -> Position:
 
 def departed_peers(context: Context, reached: frozenset[PeerName]) -> OrderedSet[PeerName]:
     """Return the unreachable peers that were removed or have left (`weave reset`), and are not purged yet. O(peers)."""
-    facts, removed = context.facts, context.removed_peers()
-    return OrderedSet(
-        peer
-        for peer in facts.peers()
-        if peer != context.me
-        and (peer in removed or facts.get(peer, home_key(), HomeRecord) is None)
-        and peer not in reached
-    )
+    unreachable = (peer for peer in context.facts.peers() if peer != context.me and peer not in reached)
+    return OrderedSet(peer for peer in unreachable if membership_of(context, peer).has_departed)
 
 
 def is_obsolete(context: Context, peer: PeerName, record: RetiredRecord) -> bool:

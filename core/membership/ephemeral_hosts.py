@@ -12,10 +12,11 @@ from __future__ import annotations
 
 from core.component import Component
 from core.context import Context
-from core.facts.keys import ephemeral_key, home_key, read_link_key
+from core.facts.keys import ephemeral_key, read_link_key
+from core.facts.membership import has_left
 from core.facts.priorities import Priority
 from core.facts.removed_peers import Position, position
-from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord
+from core.facts.types import EphemeralRecord, LinkRecord
 from core.ipam.allocation.allocator import Allocator
 from core.ipam.removal.quorum import required_voters
 from core.ipam.removal.takeover_votes import takeovers
@@ -204,8 +205,8 @@ class EphemeralHosts(Component):
         members = self._members()
         if len(members) > 1 and not self._mesh.sessions.links:
             return False
-        # A host that was reset has no home fact. It removes no peers.
-        present = (peer for peer in members if facts.get(peer, home_key(), HomeRecord) is not None)
+        # A host that was reset removes no peers.
+        present = (peer for peer in members if not has_left(facts, peer))
         permanent = [peer for peer in present if not is_ephemeral(facts, peer)]
         if permanent:
             return any(map(context.network.reachable, permanent))

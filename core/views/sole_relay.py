@@ -5,9 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from core.facts import membership
 from core.facts.index import FactIndex
-from core.facts.keys import home_key, link_key, peer_key, underlay_key
-from core.facts.types import HomeRecord, LinkRecord, PeerRecord, UnderlayRecord
+from core.facts.keys import link_key, peer_key, underlay_key
+from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord
 from core.mesh.connections.peer_locations import is_public
 from core.mesh.routing.routing import Graph
 from core.mesh.routing.topology import isolate
@@ -29,7 +30,7 @@ def sole_relay_note(facts: FactIndex, graph: Graph, me: PeerName, *, has_left: b
 
 def _parts_without(facts: FactIndex, graph: Graph, me: PeerName) -> list[list[PeerName]]:
     # The links to a host that has just left are still held.
-    left = frozenset(peer for peer in graph.names if facts.get(peer, home_key(), HomeRecord) is None)
+    left = frozenset(peer for peer in graph.names if membership.has_left(facts, peer))
     rest = isolate(graph, sorted(left | {me}))
     parts: list[list[PeerName]] = []
     for peer in graph.neighbours(me):

@@ -5,6 +5,9 @@ must agree: all known peers, all recorded owners of address ranges, and all host
 first divided. The peers being removed are excluded, as are removed or purged peers that have published nothing since.
 So is the placeholder for the hosts that still run Weave Net, which never receives addresses.
 
+A host that has left or was revoked remains a voter until it is removed or purged. It may have received addresses from a
+target, on the other side of a partition.
+
 The set depends only on the replicated state, so hosts with the same state compute the same set. A takeover carries a
 hash of the set (its ballot), which lets hosts detect disagreement.
 """
@@ -16,8 +19,7 @@ from hashlib import blake2b
 
 from core.config import WEAVE_NET
 from core.context import Context
-from core.facts.keys import home_key, peer_key
-from core.facts.types import NOBODY, HomeRecord, PeerRecord, RingClaim, SeedAccepted
+from core.facts.types import NOBODY, RingClaim, SeedAccepted
 from core.ordered_set import OrderedSet
 from core.types import PeerName
 
@@ -35,16 +37,6 @@ def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName,
         known.add_all(names)
     absent = {*targets, *context.removed_peers(), NOBODY, WEAVE_NET}
     return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent and not context.is_purged(peer))
-
-
-def has_left(context: Context, peer: PeerName) -> bool:
-    """Return whether a peer's last known facts are those of `weave reset`.
-
-    It remains a voter until it is purged: it may have rejoined on the other side of a partition, and received addresses
-    from a target there.
-    """
-    is_known = context.facts.get(peer, peer_key(), PeerRecord) is not None
-    return is_known and context.facts.get(peer, home_key(), HomeRecord) is None
 
 
 def waits_indefinitely(context: Context, targets: Collection[str]) -> bool:

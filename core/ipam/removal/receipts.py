@@ -15,8 +15,9 @@ from collections.abc import Callable
 from core.component import Component
 from core.context import Context
 from core.effects import Send
-from core.facts.keys import home_key, peer_key
-from core.facts.types import HomeRecord, PeerRecord, put
+from core.facts.keys import peer_key
+from core.facts.membership import Membership, has_left, membership_of
+from core.facts.types import PeerRecord, put
 from core.mesh.connections.sessions import Sessions
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.persistence.pending_writes import PendingWrites
@@ -127,7 +128,7 @@ class Receipts(Component):
         peer = PeerName(origin.peer)
         if not seq or self._sessions.links.get(peer) != link:
             return False
-        return self._context.facts.get(peer, home_key(), HomeRecord) is None
+        return has_left(self._context.facts, peer)
 
     def _issue(self, link: LinkId, origin: Origin, known_seq: int) -> None:
         context, peer, now_ms = self._context, PeerName(origin.peer), self._context.at.mono_ms
@@ -164,9 +165,7 @@ def _waiting_members(context: Context) -> list[PeerName]:
 
 
 def _is_member(context: Context, peer: PeerName) -> bool:
-    if peer == context.me or peer in context.removed_peers() or peer in context.excluded:
-        return False
-    return context.facts.get(peer, home_key(), HomeRecord) is not None
+    return peer != context.me and membership_of(context, peer) is Membership.MEMBER
 
 
 def _refusal(problem: str, context: Context, members: list[PeerName]) -> str:

@@ -20,10 +20,11 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.derived import Memo
 from core.facts.keys import node_key, takeover_key
+from core.facts.membership import has_left
 from core.facts.removed_peers import Position, position, retire
 from core.facts.types import NodeRecord, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
-from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, has_left, required_voters, waits_indefinitely
+from core.ipam.removal.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
 from core.ipam.removal.takeover_votes import attempts_of, removable, takeovers, unanswered
 from core.ipam.removal.unreachable_peers import removal_caveat
 from core.ipam.ring.owned_ranges import Space
@@ -432,7 +433,7 @@ class Takeover:
         names = self._display_names(record.targets)
         if not missing:
             return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
-        left = [peer for peer in missing if has_left(self._context, peer)]
+        left = [peer for peer in missing if has_left(self._context.facts, peer)]
         silent = [peer for peer in missing if peer not in left]
         if WEAVE_NET in record.targets:
             return self._unanswered_in_migration(silent, left)
@@ -500,7 +501,7 @@ def resolve_targets(
         if matches[0] == context.me:
             typed = shlex.quote(name)
             return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {typed}' on another host"
-        if context.network.reachable(matches[0]) and has_left(context, matches[0]):
+        if context.network.reachable(matches[0]) and has_left(context.facts, matches[0]):
             return f"{name} has left with 'weave reset', but its links have not timed out: try again in a minute"
         if context.network.reachable(matches[0]):
             why = "two owners would allocate the same addresses"

@@ -1,7 +1,7 @@
 """Detects that the host at a peer address has left the network (`weave reset`) or was removed (`weave rmpeer`).
 
-Both are visible in the replicated records: a reset deletes the host's membership record (`home/self`), and a removal
-adds a record. A departure is therefore still known after this agent restarts. It ends when the host rejoins.
+Both follow from the replicated records (`core.facts.membership`), so a departure is still known after this agent
+restarts. It ends when the host rejoins.
 
 The result is used to report status and problems, and by `remembered_addresses`. A configured address is still
 dialled, because a host that is relaunched there without peers has no other way to rejoin.
@@ -12,8 +12,9 @@ from __future__ import annotations
 from functools import cached_property
 
 from core.context import Context
-from core.facts.keys import home_key, peer_key
-from core.facts.types import HomeRecord, PeerRecord
+from core.facts.keys import peer_key
+from core.facts.membership import membership_of
+from core.facts.types import PeerRecord
 from core.mesh.transports.underlay_and_mtu import addresses_of
 from core.types import HostPort, PeerName, address_text
 
@@ -35,15 +36,11 @@ class DepartedPeers:
 
     def departure(self, peer: PeerName) -> str:
         """Return how a peer has left; empty if it is a member, or unknown."""
-        facts = self._context.facts
-        record = facts.get(peer, peer_key(), PeerRecord)
-        if record is None:
+        record = self._context.facts.get(peer, peer_key(), PeerRecord)
+        membership = membership_of(self._context, peer)
+        if record is None or not membership.has_departed:
             return ""
-        if peer in self._context.removed_peers():
-            return f"{record.nickname or peer} was removed from the network"
-        if facts.get(peer, home_key(), HomeRecord) is None:
-            return f"{record.nickname or peer} has left the network with 'weave reset'"
-        return ""
+        return f"{record.nickname or peer} {membership.value}"
 
     @cached_property
     def _peers_by_address(self) -> dict[HostPort, list[PeerName]]:

@@ -28,8 +28,9 @@ from dataclasses import dataclass
 
 from core.config import Config
 from core.facts.index import FactIndex
-from core.facts.keys import home_key, node_key
-from core.facts.types import HomeRecord, LinkRecord, NodeRecord, TargetRecord
+from core.facts.keys import node_key
+from core.facts.membership import has_left
+from core.facts.types import LinkRecord, NodeRecord, TargetRecord
 from core.mesh.connections.dial_plan import DialPlan, Exclusion, MemberDial, Rule, TargetDial
 from core.mesh.connections.operator_splits import Separation
 from core.mesh.connections.peer_locations import ADDRESSES_PER_PEER_MAX, is_public, parse_address, public_addresses
@@ -173,7 +174,7 @@ def _public(situation: Situation) -> Iterator[MemberDial]:
     if not unlinked or not _dials_a_member_in_public(situation):
         return
     for peer in unlinked:
-        if facts.get(peer, home_key(), HomeRecord) is None:
+        if has_left(facts, peer):
             continue
         addresses = [item for item in public_addresses(facts, config, peer) if not is_trusted_host(config, item.host)]
         on_lan = dialable_targets(facts, config, peer) if addresses else []

@@ -15,8 +15,9 @@ from dataclasses import dataclass, replace
 
 from core.context import Context
 from core.facts.derived import Memo
-from core.facts.keys import forgotten_key, home_key
-from core.facts.types import ForgottenRecord, HomeRecord, put
+from core.facts.keys import forgotten_key
+from core.facts.membership import has_left
+from core.facts.types import ForgottenRecord, put
 from core.mesh.connections.forget_request import NO_ROOM, ForgetResult, separation_notes
 from core.mesh.connections.sides import (
     Pair,
@@ -105,8 +106,7 @@ class OperatorSplits:
         context = self._context
         self._note_new_commands()
         is_in_use = self._stored.exists or context.facts.has(ForgottenRecord)
-        if not is_in_use or context.facts.get(context.me, home_key(), HomeRecord) is None:
-            # Without its home, this host is leaving.
+        if not is_in_use or has_left(context.facts, context.me):
             return
         self._stored.restore_if_lost()
         ended = self._for_retired()

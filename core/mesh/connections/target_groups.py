@@ -6,9 +6,10 @@ from collections.abc import Iterator
 
 from core.context import Context
 from core.facts.index import FactIndex
-from core.facts.keys import home_key, read_forgotten_key, read_link_key
+from core.facts.keys import read_forgotten_key, read_link_key
+from core.facts.membership import has_left
 from core.facts.removed_peers import removals
-from core.facts.types import ForgottenRecord, HomeRecord, LastAddresses, LinkRecord, PeerRecord, TargetRecord
+from core.facts.types import ForgottenRecord, LastAddresses, LinkRecord, PeerRecord, TargetRecord
 from core.mesh.connections.peer_locations import parse_address
 from core.mesh.connections.remembered_addresses import read_last_addresses
 from core.mesh.connections.sides import Groups, Pair, Peers
@@ -43,7 +44,7 @@ def retired_peers(context: Context) -> Peers:
     A removal without that consent is what one of two separated groups does to a host of the other.
     """
     facts = context.facts
-    left = (peer for peer in facts.peers() if facts.get(peer, home_key(), HomeRecord) is None)
+    left = (peer for peer in facts.peers() if has_left(facts, peer))
     removed = (
         peer for peer in context.removed_peers() if not any(record.missing for _, record in removals(context, peer))
     )

@@ -13,8 +13,9 @@ from dataclasses import dataclass, field, replace
 
 from core.component import Component
 from core.context import Context
-from core.facts.keys import home_key, peer_key
-from core.facts.types import HomeRecord, LinkRecord, PeerRecord
+from core.facts.keys import peer_key
+from core.facts.membership import has_left
+from core.facts.types import LinkRecord, PeerRecord
 from core.log_level import LogLevel
 from core.mesh.transports.transport_selection import TRANSPORTS, TransportSelection
 from core.types import PeerName, duration_text
@@ -125,8 +126,7 @@ class PathChanges(Component):
             if peer not in self._peers:
                 if path != DOWN and context.facts.incarnation(peer) is not None:
                     self._peers[peer] = _Peer(path, joined_until_ms=context.at.mono_ms + JOIN_MS)
-            elif path == DOWN and context.facts.get(peer, home_key(), HomeRecord) is None:
-                # It has left with `weave reset`.
+            elif path == DOWN and has_left(context.facts, peer):
                 self._forget(peer)
             else:
                 yield from self._change(peer, path)
