@@ -20,7 +20,7 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.derived import Memo
 from core.facts.keys import node_key, takeover_key
-from core.facts.membership import has_left
+from core.facts.membership import Membership, has_left, membership_of
 from core.facts.removed_peers import Position, position, retire
 from core.facts.types import NodeRecord, TakeoverRecord, gone, put
 from core.ipam.address_range import amount
@@ -32,7 +32,7 @@ from core.ipam.ring.ring import Ring
 from core.log_level import LogLevel
 from core.mesh.ephemeral_peers import is_ephemeral
 from core.ordered_set import OrderedSet
-from core.types import PeerName, RequestId
+from core.types import CLUSTER, PeerName, RequestId
 from core.wording.peer_names import PeerLabels
 
 IN_PROGRESS = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
@@ -53,6 +53,8 @@ WAITING_MAX = 64
 REMOVAL_SIZE = 4096
 """Bytes of our stream that must be free for each ephemeral target; it takes a tenth of that as a rule."""
 NONCE_BITS = 62
+NO_RESPONSE = (Membership.LEFT, Membership.REVOKED)
+"""The voters that the operator cannot bring back by starting them."""
 
 RemovalAdvice = Callable[[PeerName | None], str]
 """Returns a further line for the operator about a removed peer, or with None about an unknown name. It may be empty."""
@@ -111,7 +113,8 @@ class Takeover:
         """Start to take over all addresses of these peers, or refuse and change nothing.
 
         If a voter does not respond, the outcome depends on the kind of takeover:
-        - By default, the takeover is aborted after `ANSWER_MS`.
+        - By default, the takeover is aborted after `ANSWER_MS`. An operator's is refused at once if the voter was
+          revoked, because that can never respond.
         - With `force`, it completes after `FORCE_MS` without the missing voters. The operator accepts the risk that
           addresses which a target granted to a missing voter are allocated twice.
         - Without `force` in a large network (`waits_indefinitely`), it has no timeout. Neither has `remove_ephemeral`,
@@ -127,6 +130,8 @@ class Takeover:
             self._waiting[request] = names, force
             return
         obstacle = self._conflict_reason(record, peers, force=force)
+        if not obstacle and not force and request != CLUSTER:
+            obstacle = self._revoked_voters_reason(record, peers)
         if obstacle:
             self._context.refuse(request, obstacle)
             return
@@ -288,6 +293,19 @@ class Takeover:
             )
         return ""
 
+    def _revoked_voters_reason(self, record: TakeoverRecord | None, peers: dict[str, str]) -> str:
+        """Return why a removal would wait in vain for revoked hosts; empty if it needs the vote of none."""
+        context = self._context
+        voters = required_voters(context, (*peers, *(() if record is None else record.targets)))
+        revoked = [peer for peer in voters if membership_of(context, peer) is Membership.REVOKED]
+        if not revoked or WEAVE_NET in peers:
+            return ""
+        return (
+            f"{' '.join(peers.values())} cannot be removed safely without {self._labels.listed(revoked)}: a revoked "
+            "host may have received addresses from it, but can no longer respond; nothing was changed. Remove all at "
+            f"once: 'weave rmpeer {shlex.join(peers.values())} {self._labels.typed(revoked)}'"
+        )
+
     def _referral(self, taker: PeerName, other: TakeoverRecord, names: str) -> str:
         host = self._labels.of(taker)
         return (
@@ -433,7 +451,7 @@ class Takeover:
         names = self._display_names(record.targets)
         if not missing:
             return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
-        left = [peer for peer in missing if has_left(self._context.facts, peer)]
+        left = [peer for peer in missing if membership_of(self._context, peer) in NO_RESPONSE]
         silent = [peer for peer in missing if peer not in left]
         if WEAVE_NET in record.targets:
             return self._unanswered_in_migration(silent, left)
@@ -465,10 +483,20 @@ class Takeover:
         )
 
     def _still_voting(self, left: list[PeerName]) -> str:
-        return (
-            f"{self._labels.listed(left)} {'has' if len(left) == 1 else 'have'} left with 'weave reset', but such a "
-            "host must respond for about a day afterwards, because it may have rejoined unnoticed"
-        )
+        """Explain why the votes of hosts that are no longer members are needed."""
+        revoked = [peer for peer in left if membership_of(self._context, peer) is Membership.REVOKED]
+        reasons = []
+        if reset := [peer for peer in left if peer not in revoked]:
+            reasons.append(
+                f"{self._labels.listed(reset)} {'has' if len(reset) == 1 else 'have'} left with 'weave reset', but "
+                "such a host must respond for about a day afterwards, because it may have rejoined unnoticed"
+            )
+        if revoked:
+            reasons.append(
+                f"{self._labels.listed(revoked)} {'was' if len(revoked) == 1 else 'were'} revoked and can no longer "
+                "respond, but may have received addresses before"
+            )
+        return "; ".join(reasons)
 
     def _answer_early(self, missing: tuple[PeerName, ...], explanation: str) -> None:
         """Respond to the client now, because the takeover continues in the background."""
