@@ -41,6 +41,7 @@ def failures(status: Status, hosts: Hosts | None = None) -> list[str]:
         (alarm(Problem.JOURNAL_UNWRITABLE, "full"), ["attach"]),
         (alarm(Problem.DNS_RELAY, "no nftables"), ["resolve"]),
         (alarm(Problem.HOST_REVOKED, "revoked"), ["join"]),
+        (alarm(Problem.RESET_INCOMPLETE, "has left"), ["join"]),
         (alarm(Problem.KUBERNETES_CNI, "no hostPort", subject="pod"), []),
         (alarm(Problem.ADDRESS_CONFLICT, "every host reports this"), []),
         (alarm(Problem.NETWORK_FULL, "others cannot join"), []),
