@@ -339,6 +339,14 @@ def test_a_failed_start_of_a_further_replica_names_the_command_that_shows_the_er
     assert "'docker inspect -f {{.State.Error}} shop-web-1' there" in text
 
 
+def test_the_advice_names_a_service_with_several_stopped_replicas_once(shop: PlacedShop) -> None:
+    _, first = shop.whole()
+    second = shop.run(shop.vps, "shop-web-2", exit_code=0, stop_signal=first.description.stop_signal)
+    shop.stop(first)
+    shop.stop(second)
+    assert "'docker compose logs web'" in shop.problems()["service-stopped"]
+
+
 def test_a_client_that_crashes_without_its_database_is_not_the_first_cause(shop: PlacedShop) -> None:
     db, web = shop.whole()
     shop.stop(db)
