@@ -11,6 +11,7 @@ import contextlib
 import re
 import shlex
 from collections.abc import Mapping
+from itertools import islice
 from pathlib import Path
 
 from adapters.shared import declaration_line
@@ -20,6 +21,8 @@ from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.tools.compose import host_directory
 from core.containers.description import Declaration
 
+PREVIEWED_MAX = 50
+"""The projects that a preview names. It parses a YAML file for each, which takes milliseconds."""
 READABLE = 0o644
 SCRIPT = r"""
 set -eu
@@ -95,13 +98,16 @@ done
 
 def placed_projects() -> list[str]:
     """Return the names of the projects that are placed on this host, except those whose script has run."""
-    names = sorted(path.stem for path in host_directory.HOST_DIRECTORY.glob("*.yaml"))
-    return [name for name in names if not _has_script_run(name)]
+    return [name for name in _stored_projects() if not _has_script_run(name)]
 
 
 def preview() -> str:
     """Return the lines that `weave reset` prints before it changes anything; empty without a placed project."""
-    lines = [f"    {project} in {_directory_of(project) or 'an unknown directory'}\n" for project in placed_projects()]
+    stored = iter(_stored_projects())
+    shown = islice((name for name in stored if not _has_script_run(name)), PREVIEWED_MAX)
+    lines = [f"    {project} in {_directory_of(project) or 'an unknown directory'}\n" for project in shown]
+    if unread := len(list(stored)):
+        lines.append(f"    and up to {unread} more\n")
     if not lines:
         return ""
     return "".join(
@@ -152,6 +158,10 @@ def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> 
 
 def _script_file(project: str) -> Path:
     return host_directory.host_file(project).with_suffix(".sh")
+
+
+def _stored_projects() -> list[str]:
+    return sorted(path.stem for path in host_directory.HOST_DIRECTORY.glob("*.yaml"))
 
 
 def _has_script_run(project: str) -> bool:

@@ -135,3 +135,15 @@ def test_a_script_that_cannot_be_written_does_not_stop_the_reset(
     (tmp_path / "shop.sh").mkdir()
     stranded_projects.leave_scripts()
     assert "see 'Remove a placement without weavenet'" in capsys.readouterr().err
+
+
+def test_the_preview_reads_only_the_projects_that_it_names(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    text = (project.parent / "shop.yaml").read_text()
+    for number in range(999):
+        (project.parent / f"shop{number}.yaml").write_text(text)
+    read: set[str] = set()
+    read_applied = files.read_applied
+    monkeypatch.setattr(files, "read_applied", lambda name: read.add(name) or read_applied(name))
+    lines = stranded_projects.preview().splitlines()
+    assert (lines[1], lines[-1]) == (f"    shop in {project}", "    and up to 950 more")
+    assert len(read) == len(lines[1:-1]) == 50
