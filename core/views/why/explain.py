@@ -1,4 +1,4 @@
-"""Finds the address, name, peer, container, service, project or network that `weave why` is asked about.
+"""Finds the address, name, peer, container or other subject that `weave why` is asked about.
 
 `adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` returns what to load from the
 history, and `explain` returns the explanation. Both are pure. An argument can match several subjects, such as a
@@ -33,6 +33,15 @@ from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past_status import Past
 from core.views.why.address import address_steps, holder_names
+from core.views.why.changes import (
+    KEYS_OF_CHANGES,
+    invitation_ids,
+    invitation_search_terms,
+    invitation_steps,
+    policy_keys,
+    policy_names,
+    policy_steps,
+)
 from core.views.why.dns_records import absolute, matching_names, name_steps, names
 from core.views.why.docker_containers import docker_identities, docker_steps
 from core.views.why.evidence import NOT_LIVE, Evidence, LiveState, Step
@@ -52,7 +61,7 @@ CANDIDATES_MAX = 20_000
 GUESSES_MAX = 5
 _OF_RANGES = (RING_PREFIX, SEED_PREFIX, RETIRED_PREFIX)
 _OF_ADDRESSES = (*_OF_RANGES, ATTACHMENT_PREFIX)
-_OF_PEERS = (peer_key(), RETIRED_PREFIX, FENCE_PREFIX, TAKEOVER_PREFIX, LINK_PREFIX)
+_OF_PEERS = (peer_key(), RETIRED_PREFIX, FENCE_PREFIX, TAKEOVER_PREFIX, LINK_PREFIX, *KEYS_OF_CHANGES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +71,8 @@ class Explanation:
     subject: str
     """The argument."""
     kind: str
-    """`address`, `peer`, `service`, `container`, `name`, `project` or `network`, joined by `+`; or `unknown`."""
+    """`address`, `peer`, `service`, `container`, `name`, `project`, `network`, `policy` or `invitation`, joined by
+    `+`; or `unknown`."""
     headline: str
     """The present state."""
     steps: tuple[Step, ...]
@@ -86,8 +96,9 @@ class _Meaning:
 
 def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     """Return texts to search the history for: facts whose keys contain one of them may matter to the explanation."""
-    meaning = _meaning(what, Evidence(past, (), ""))
-    terms: OrderedSet[str] = OrderedSet()
+    evidence = Evidence(past, (), "")
+    meaning = _meaning(what, evidence)
+    terms = OrderedSet(policy_keys(evidence, what))
     if meaning.address is not None:
         terms.add_all((f"/{meaning.address:x}", *_OF_ADDRESSES))
     if meaning.peers:
@@ -99,6 +110,7 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     if not meaning.peers and meaning.address is None:
         terms.add(f"/{absolute(what, past.context.config.domain)}/")
         terms.add(f"/{what}/")
+        terms.add_all(invitation_search_terms(what))
         terms.add_all(f"/{name}/" for name in meaning.names)
     return tuple(terms)
 
@@ -117,7 +129,7 @@ def explain(
     `history` holds the facts that the history found for `history_search_terms`; `history_error` explains why there are
     none.
     """
-    evidence = Evidence(past, history, history_error, agent)
+    evidence = Evidence(past, history, history_error, agent, is_root=is_root)
     meaning = _meaning(what, evidence)
     parts: list[tuple[str, str, tuple[Step, ...]]] = []
     if meaning.address is not None:
@@ -129,9 +141,11 @@ def explain(
         ("container", *_container_steps(evidence, holders)) for holders in _by_container(evidence, meaning.containers)
     ]
     parts += [("name", *name_steps(evidence, name)) for name in meaning.names]
-    # Scripts read the kind, so a project or a stopped container with the same name does not change it.
+    # Scripts read the kind, so a project, a policy or a stopped container with the same name does not change it.
     kinds = [kind for kind, _, _ in parts]
     parts += project_parts(evidence, what) if what else ()
+    parts += [("policy", *policy_steps(evidence, key)) for key in policy_keys(evidence, what)]
+    parts += [("invitation", *invitation_steps(evidence, ident)) for ident in invitation_ids(evidence, what)]
     if not parts:
         return _unknown(what, evidence)
     kind = "+".join(dict.fromkeys(kinds or (kind for kind, _, _ in parts)))
@@ -277,6 +291,7 @@ def _unknown(what: str, evidence: Evidence) -> Explanation:
         ("DNS record", lambda: tuple(name.removesuffix(domain) for name in names(evidence))),
         ("service", lambda: services(evidence)),
         ("project or network", lambda: project_and_network_names(evidence)),
+        ("policy", lambda: policy_names(evidence)),
     )
     steps = []
     for kind, every in searched:

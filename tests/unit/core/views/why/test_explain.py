@@ -77,6 +77,7 @@ def test_unknown_name_lists_what_was_searched_and_similar_names(cluster: Cluster
         "no DNS record has that name (0 searched)",
         "no service has that name (0 searched)",
         "no project or network has that name (0 searched)",
+        "no policy has that name (0 searched)",
     ]
 
 
