@@ -47,6 +47,11 @@ class DataClaim(DataClaimRecord):
         """Whether its host has since placed the service elsewhere."""
         return bool(self.placed_on) and self.host not in self.placed_on
 
+    @property
+    def former_names(self) -> list[str]:
+        """The names that its service has had."""
+        return [service for service, _, _ in _replaced_by(self) if service != self.service]
+
     def has_replica_on(self, host: str) -> bool:
         """Return whether the user has placed the service on another host too, with data of its own."""
         return host != self.host and host in self.placed_on and self.host in self.placed_on

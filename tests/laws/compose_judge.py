@@ -148,7 +148,7 @@ class Judge:
         failures = self.network.failures(viewer)
         for data in (data for data in self.data.values() if data.version is not None):
             running = [(machine, it) for machine, it in self._containers_of(data) if it.is_running]
-            strays = [machine for machine, it in running if not self._has_data(data, it) and not machine.is_cut_off]
+            strays = {host: it for host, it in running if not self._has_data(data, it) and not host.is_cut_off}
             serving = [it for machine, it in running if self._has_data(data, it) and not machine.is_cut_off]
             self._check_names(data, running)
             if data.service in viewer.sources:
@@ -194,12 +194,19 @@ class Judge:
                 self.expect(is_resolved, NO_NAME, where)
 
     def _check_health(
-        self, data: Data, viewer: Machine, failures: dict | None, serving: list[Instance], strays: list[Machine]
+        self,
+        data: Data,
+        viewer: Machine,
+        failures: dict | None,
+        serving: list[Instance],
+        strays: dict[Machine, Instance],
     ) -> None:
         failure = (failures or {}).get(data.service, "")
         # A checkout on a host that the placement does not name may be that of an unrelated project.
-        if any(machine.contents or machine.name == NICKNAMES[0] for machine in strays):
-            self.expect(failure, FALSELY_HEALTHY, f"{data.service} runs on {strays[0].name}")
+        for machine in (machine for machine in strays if machine.contents or machine.name == NICKNAMES[0]):
+            # After a rename, the container still has the former name.
+            is_reported = failure or strays[machine].service in (failures or {})
+            self.expect(is_reported, FALSELY_HEALTHY, f"{data.service} runs on {machine.name}")
         is_declared = viewer.contents and data.service in viewer.contents.applied.placement
         # A silent host counts as running until it is known to be unreachable.
         is_silent = data.holder not in self.network.connected

@@ -28,6 +28,7 @@ RARE = {
     "a placement that the host of the data has missed": 312590,
     "the same under a new name, on a blank disk": 322665,
     "a restored journal with a link to a removed host": 322806,
+    "a second database under a former name, on a host without a placement": 332503,
     "a forced start beside a renamed service": 302665,
 }
 """Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""
