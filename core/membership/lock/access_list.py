@@ -10,6 +10,9 @@ It has two parts, and neither needs any coordination:
 A key in a host's own stream does not make it a member. A host that was down during `weave lock` still accepts anyone
 with the password until it hears of the lock, and would otherwise carry that newcomer into the network.
 
+A lock is written in one commit with the admissions of all members, so no host learns of it without learning whom to
+accept.
+
 The view includes what this host has saved, so it never loses an entry, even if no stream has it for a while.
 
 The commands write these facts:
