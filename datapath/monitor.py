@@ -24,6 +24,7 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_MULTICAST, IFF_UP
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
+from datapath.bpf.tc_filters import TCMSG
 from datapath.covered_namespaces import CoveredNamespaces
 from datapath.devices import tap
 from datapath.firewall import agent_ports, egress_policy, forwarding
@@ -46,10 +47,11 @@ from datapath.netlink.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
 GROUPS = sum(
     1 << group - 1
     for group in (
-        *(rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_IPV4_IFADDR, rtnl.RTNLGRP_IPV6_IFADDR),
+        *(rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_IPV4_IFADDR, rtnl.RTNLGRP_IPV6_IFADDR, rtnl.RTNLGRP_TC),
         *(rtnl.RTNLGRP_IPV4_RULE, rtnl.RTNLGRP_IPV6_RULE, rtnl.RTNLGRP_IPV4_NETCONF, rtnl.RTNLGRP_IPV6_NETCONF),
     )
 )
+TC_CHANGES = (rtnl.RTM_NEWTFILTER, rtnl.RTM_DELTFILTER, rtnl.RTM_DELQDISC)
 NETCONFMSG_SIZE = 4
 NETCONFA_IFINDEX, NETCONFA_FORWARDING, NETCONFA_RP_FILTER = 1, 2, 3
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
@@ -89,6 +91,7 @@ class Monitor:
     - A container whose policies cover all its interfaces has got another veth pair.
     - An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
     - Our bridge or the overlay port has got an address.
+    - Our bridge has got a tc filter, or has lost one or a qdisc. Its programs may no longer block IPv6.
     - IP forwarding was disabled on the host, or `rp_filter` on the host or our bridge.
     - Something was deleted from one of `OUR_TABLES`, or our routing rule was deleted.
     - The FORWARD chain of iptables-nft has a new policy, or has lost a rule.
@@ -162,6 +165,8 @@ class Monitor:
             is_ours = body[0] == socket.AF_INET or _name_of(_index_of_address(body)) == self._bridge
         elif kind == rtnl.RTM_NEWADDR:
             is_ours = _name_of(_index_of_address(body)) in (self._bridge, self._port)
+        elif kind in TC_CHANGES:
+            is_ours = _name_of(TCMSG.unpack_from(body)[1]) == self._bridge
         elif kind == rtnl.RTM_DELRULE:
             is_ours = egress_policy.is_our_routing_rule(interfaces.parse_rule(body))
         else:

@@ -3,12 +3,12 @@
 The bridge is an interface of the host, so by default the host's programs would treat the whole overlay as a LAN.
 
     The bridge has                              Restrictions
-    no address                                  no IPv4, no IPv6
+    no address                                  no multicast flag, no IPv4, no IPv6
     only addresses for services                 no multicast flag, and no family in which no service has an address
     an exposed address, or one added by hand    none
 
 An address from `weave expose --network` counts as one for services, because containers must not reach that host either.
-The multicast flag of a bridge without addresses stays set: no program uses such an interface.
+The link-local address that the kernel generates does not count.
 
 `datapath.devices.bridge_restrictions` applies the result.
 """
@@ -27,7 +27,7 @@ class Restriction(Enum):
     NO_IPV4 = "ipv4"
     """The host accepts and forwards no IPv4 packet from the bridge."""
     NO_IPV6 = "ipv6"
-    """The same for IPv6, and the bridge has no link-local address."""
+    """The same for IPv6, and it sends none, although the bridge has a link-local address."""
     NO_MULTICAST = "multicast"
     """The bridge lacks the flag by which Avahi and similar programs choose their interfaces."""
 
@@ -43,7 +43,7 @@ def restrictions(
         return ()
     if rules is None or not rules.is_intact:
         # With an address of ours, the rules are about to be repaired, and will then say what it is for.
-        return None if has_own_address else (Restriction.NO_IPV4, Restriction.NO_IPV6)
+        return None if has_own_address else tuple(Restriction)
     needed = [Restriction.NO_MULTICAST]
     are_ipv4 = [is_v4(cidr_of(subnet).address) for subnet in rules.closed]
     if not any(are_ipv4):

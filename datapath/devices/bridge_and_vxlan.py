@@ -58,6 +58,9 @@ def ensure_bridge(wanted: Bridge, programs: Programs, restrict: Callable[[], Non
     if link.mtu != wanted.mtu:
         changes.set_link(index, mtu=wanted.mtu)
     ipv6.refuse_router_advertisements(wanted.name)
+    if not link.is_up:
+        # Without the programs, `restrict` would have to disable IPv6.
+        bridge_hooks.ensure(link, programs)
     restrict()
     if not link.is_up:
         ipv6.skip_duplicate_address_detection(wanted.name)
@@ -81,8 +84,10 @@ def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None
     return VxlanPort(link.name, vxlan_port(link), link.mtu, "" if master is None else master.name)
 
 
-def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
+def ensure_port(wanted: VxlanPort, programs: Programs, restrict: Callable[[], None]) -> None:
     """Create or repair the overlay port. Its programs are attached before it comes up.
+
+    `restrict` is called once the bridge has its programs.
 
     Raises: ObjectConflict, OSError.
     """
@@ -107,6 +112,7 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
     if not link.is_up:
         changes.set_link(index, state="up")
     bridge_hooks.ensure(bridge, programs)
+    restrict()
 
 
 def create_overlay(name: str, port: int) -> None:

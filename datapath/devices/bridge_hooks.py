@@ -5,6 +5,8 @@ of flooding them. Such frames would also skip an administrator's qdisc or filter
 those this bypass is disabled. `from_host` still runs, because it takes part in network policy.
 Only a hook on which an administrator's filter came first is left alone.
 
+Both programs also block the host's IPv6, as `datapath.devices.bridge_restrictions` asks.
+
 `datapath.devices.bridge_and_vxlan` treats them as a part of the overlay port. They disappear with the bridge. Every
 function raises OSError.
 """
@@ -25,6 +27,15 @@ def is_intact(bridge: Interface, programs: Programs) -> bool:
     """Return whether the programs are attached where they can be, and the bypass is enabled only if it may be."""
     are_attached = all(tc_filters.runs(bridge.index, hook, name, programs.fds[name]) for hook, name in _usable(bridge))
     return are_attached and programs.has_bridge_hooks() != _has_traffic_control(bridge)
+
+
+def see_every_frame(bridge: Interface, programs: Programs) -> bool:
+    """Return whether both programs are attached, with no other filter that could let a frame pass before them."""
+    return all(
+        tc_filters.runs(bridge.index, hook, name, programs.fds[name])
+        and not tc_filters.has_other_filters(bridge.index, hook, name)
+        for hook, name in PROGRAMS
+    )
 
 
 def ensure(bridge: Interface, programs: Programs) -> None:

@@ -2,10 +2,16 @@
 
     NO_IPV4        `rp_filter`, with which Linux drops what arrives on a device without an IPv4 address. It exempts
                    packets from 0.0.0.0, so `datapath.firewall.agent_ports` drops those.
-    NO_IPV6        `disable_ipv6`, which also removes the link-local address.
+    NO_IPV6        The eBPF programs on the bridge's own hooks block IPv6 in both directions. Unlike nftables rules,
+                   they survive a firewall's flush while the agent is stopped. Where they might miss a frame,
+                   `disable_ipv6` is set as well.
     NO_MULTICAST   The flag IFF_MULTICAST is cleared.
 
 These settings do not affect bridged frames, nor the packet sockets with which the agent probes and announces addresses.
+
+`disable_ipv6` is only the fallback, for two reasons. It removes the bridge's route to link-local addresses, without
+which firewalld's reverse path filter drops the containers' own link-local multicast. And if an administrator sets it
+after us, as udev does from sysctl.d, we cannot tell, and would undo that.
 
 An administrator may have made the same settings, so only our own changes are undone. They are recorded in the bridge's
 alias, before they are made. Every function raises OSError.
@@ -22,7 +28,8 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_MULTICAST
 
 from core.kernel.bridge_restrictions import Restriction, restrictions
 from core.kernel.nat_objects import NatRules
-from datapath.devices import ipv6
+from datapath.bpf.programs import Programs
+from datapath.devices import bridge_hooks, ipv6
 from datapath.netlink import bridge_addresses, changes
 from datapath.netlink.interfaces import Interface
 
@@ -49,14 +56,34 @@ def needed(bridge: Interface, rules: NatRules | None) -> tuple[Restriction, ...]
     return restrictions(rules, has_own_address=bool(own), has_foreign_address=bool(foreign))
 
 
-def are_in_force(bridge: Interface, wanted: Collection[Restriction]) -> bool:
+def are_in_force(bridge: Interface, wanted: Collection[Restriction], programs: Programs) -> bool:
     """Return whether the bridge has these restrictions, and no others of ours."""
+    if programs.blocks_ipv6() != (Restriction.NO_IPV6 in wanted):
+        return False
+    return _has_settings(bridge, _left_to_settings(bridge, wanted, programs))
+
+
+def ensure(bridge: Interface, wanted: Collection[Restriction], programs: Programs) -> None:
+    """Impose these restrictions, and lift our others."""
+    programs.set_ipv6_block(is_on=Restriction.NO_IPV6 in wanted)
+    _ensure_settings(bridge, _left_to_settings(bridge, wanted, programs))
+
+
+def _left_to_settings(
+    bridge: Interface, wanted: Collection[Restriction], programs: Programs
+) -> Collection[Restriction]:
+    """Return those of the restrictions that the programs do not enforce."""
+    if Restriction.NO_IPV6 in wanted and bridge_hooks.see_every_frame(bridge, programs):
+        return [restriction for restriction in wanted if restriction is not Restriction.NO_IPV6]
+    return wanted
+
+
+def _has_settings(bridge: Interface, wanted: Collection[Restriction]) -> bool:
     has_obsolete = any(restriction not in wanted for restriction in _recorded(bridge))
     return not has_obsolete and all(SETTINGS[restriction].is_in_force(bridge) for restriction in wanted)
 
 
-def ensure(bridge: Interface, wanted: Collection[Restriction]) -> None:
-    """Impose these restrictions, and lift our others."""
+def _ensure_settings(bridge: Interface, wanted: Collection[Restriction]) -> None:
     recorded = _recorded(bridge)
     missing = [restriction for restriction in wanted if not SETTINGS[restriction].is_in_force(bridge)]
     obsolete = [restriction for restriction in recorded if restriction not in wanted]

@@ -6,6 +6,7 @@ import contextlib
 import json
 import socket
 import struct
+import threading
 from collections.abc import Iterator
 
 from datapath.devices.gratuitous_arp import checksum
@@ -51,9 +52,24 @@ def reached_from(world: World, container: str) -> set[str]:
         return received(ipv4) | received(ipv6) | received(on_lan)
 
 
+def hears_host(world: World, container: str) -> bool:
+    """Return whether a container receives the IPv6 multicast that a program on A sends through the bridge."""
+    other = world.address(REMOTE if container == LOCAL else LOCAL)
+    with listener(world, container, socket.AF_INET6) as sock, ipv6_sender(world, "A", "weave") as sender:
+        # Without a link-local address, the bridge cannot send.
+        with contextlib.suppress(OSError):
+            sender.sendto(b"announcement", ("ff02::1", PORT))
+        eventually(lambda: world.try_to(container, "ping", "-c2", "-i0.1", "-W1", other).returncode == 0)
+        return bool(received(sock))
+
+
 def bridge(world: World) -> dict:
     """Return what `ip address` shows for the bridge of A."""
     return json.loads(world.run("A", "ip", "-j", "address", "show", "weave"))[0]
+
+
+def global_addresses(world: World) -> list[str]:
+    return [address["local"] for address in bridge(world)["addr_info"] if address["scope"] == "global"]
 
 
 def link_local_addresses(world: World) -> list[str]:
@@ -64,12 +80,12 @@ def has_multicast_flag(world: World) -> bool:
     return "MULTICAST" in bridge(world)["flags"]
 
 
-def listener(world: World, location: str, family: int) -> socket.socket:
+def listener(world: World, location: str, family: int, port: int = PORT) -> socket.socket:
     """Return a UDP socket that listens on all addresses of a family."""
     sock = run_in(world.path(location), lambda: socket.socket(family, socket.SOCK_DGRAM))
     if family == socket.AF_INET6:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-    sock.bind(("", PORT))
+    sock.bind(("", port))
     sock.setblocking(False)
     return sock
 
@@ -100,6 +116,19 @@ def send_ipv4(world: World, container: str) -> None:
             sock.sendto(datagram(source, destination, name.encode()), to)
 
 
+def send_tagged_ipv6(world: World, container: str, tags: int) -> None:
+    """Send a datagram to all nodes, inside VLAN tags with the ID 0, which the receiver's stack ignores."""
+    ends, payload = b"".join(socket.inet_pton(socket.AF_INET6, it) for it in ("fe80::7", "ff02::1")), b"tagged"
+    size = 8 + len(payload)
+    udp = struct.pack("!HHH", PORT, PORT, size)
+    udp += struct.pack("!H", checksum(ends + struct.pack("!II", size, socket.IPPROTO_UDP) + udp + payload))
+    packet = struct.pack("!IHBB", 6 << 28, size, socket.IPPROTO_UDP, 1) + ends + udp + payload
+    with run_in(world.path(container), lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW)) as sock:
+        sock.bind(("ethwe", 0))
+        macs = bytes.fromhex("333300000001") + sock.getsockname()[4]
+        sock.send(macs + bytes.fromhex("81000000" * tags + "86dd") + packet)
+
+
 def datagram(source: str, destination: str, payload: bytes) -> bytes:
     udp = struct.pack("!HHHH", PORT, PORT, 8 + len(payload), 0) + payload
     ends = socket.inet_aton(source) + socket.inet_aton(destination)
@@ -115,6 +144,25 @@ def send_ipv6(world: World, container: str) -> None:
     with ipv6_sender(world, container, "ethwe") as sock:
         sock.sendto(b"all nodes", ("ff02::1", PORT))
         sock.sendto(b"IPv6 LAN address", (LAN_IPV6, PORT))
+
+
+@contextlib.contextmanager
+def announcing(world: World, container: str, port: int) -> Iterator[None]:
+    """Send a datagram from a container to all IPv6 nodes every millisecond, to find even a brief opening."""
+    done = threading.Event()
+
+    def repeat(sock: socket.socket) -> None:
+        while not done.wait(0.001):
+            sock.sendto(b"all nodes", ("ff02::1", port))
+
+    with ipv6_sender(world, container, "ethwe") as sock:
+        thread = threading.Thread(target=repeat, args=(sock,))
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
 
 
 @contextlib.contextmanager

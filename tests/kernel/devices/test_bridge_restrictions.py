@@ -8,7 +8,8 @@ import pytest
 
 from core.kernel.bridge_restrictions import Restriction
 from core.kernel.nat_objects import NatRules
-from datapath.devices import bridge_restrictions
+from datapath.bpf.programs import Programs
+from datapath.devices import bridge_hooks, bridge_restrictions
 from datapath.netlink.interfaces import addresses, find_created
 from tests.kernel.new_namespace import in_new_namespace, run
 from tests.support.marks import NEEDS_PRIVILEGES
@@ -35,21 +36,21 @@ def settings() -> tuple[str, str, bool, str]:
     return rp_filter, disable_ipv6, bool(bridge.flags & IFF_MULTICAST), bridge.alias
 
 
-def change_to(wanted: tuple[Restriction, ...]) -> None:
-    bridge_restrictions.ensure(find_created("weave"), wanted)
-    assert bridge_restrictions.are_in_force(find_created("weave"), wanted)
+def change_to(wanted: tuple[Restriction, ...], programs: Programs) -> None:
+    bridge_restrictions.ensure(find_created("weave"), wanted, programs)
+    assert bridge_restrictions.are_in_force(find_created("weave"), wanted, programs)
 
 
 @in_new_namespace
-def test_restrictions_are_recorded_in_the_alias_and_lifted_one_by_one() -> None:
+def test_restrictions_are_recorded_in_the_alias_and_lifted_one_by_one(programs: Programs) -> None:
     create_bridge()
-    assert not bridge_restrictions.are_in_force(find_created("weave"), CLOSED)
-    change_to(ALL)
+    assert not bridge_restrictions.are_in_force(find_created("weave"), CLOSED, programs)
+    change_to(ALL, programs)
     assert settings() == ("2", "1", False, "weave-restricted:ipv4,ipv6,multicast")
-    assert not bridge_restrictions.are_in_force(find_created("weave"), CLOSED)
-    change_to(CLOSED)
+    assert not bridge_restrictions.are_in_force(find_created("weave"), CLOSED, programs)
+    change_to(CLOSED, programs)
     assert settings() == ("2", "1", True, "weave-restricted:ipv4,ipv6")
-    change_to(())
+    change_to((), programs)
     assert settings() == ("0", "0", True, "")
 
 
@@ -64,33 +65,46 @@ def test_restrictions_are_recorded_in_the_alias_and_lifted_one_by_one() -> None:
     ],
 )
 @in_new_namespace
-def test_setting_of_an_administrator_is_kept(command: str) -> None:
+def test_setting_of_an_administrator_is_kept(command: str, programs: Programs) -> None:
     create_bridge(command)
     before = settings()
-    change_to(ALL)
-    change_to(())
+    change_to(ALL, programs)
+    change_to((), programs)
     assert settings() == before
 
 
 @in_new_namespace
-def test_strict_filter_of_the_whole_host_is_not_loosened() -> None:
+def test_ipv6_is_disabled_only_while_the_programs_may_miss_a_frame(programs: Programs) -> None:
+    create_bridge()
+    change_to(CLOSED, programs)
+    assert settings() == ("2", "1", True, "weave-restricted:ipv4,ipv6")
+    bridge_hooks.ensure(find_created("weave"), programs)
+    change_to(CLOSED, programs)
+    assert settings() == ("2", "0", True, "weave-restricted:ipv4")
+    run("tc filter add dev weave ingress protocol ipv6 u32 match u32 0 0")
+    change_to(CLOSED, programs)
+    assert settings()[1] == "1"
+
+
+@in_new_namespace
+def test_strict_filter_of_the_whole_host_is_not_loosened(programs: Programs) -> None:
     create_bridge("sysctl -q net.ipv4.conf.all.rp_filter=1")
-    change_to(CLOSED)
+    change_to(CLOSED, programs)
     assert settings()[0] == "0"
 
 
 @in_new_namespace
-def test_settings_that_were_tightened_meanwhile_are_kept() -> None:
+def test_settings_that_were_tightened_meanwhile_are_kept(programs: Programs) -> None:
     create_bridge()
-    change_to(CLOSED)
+    change_to(CLOSED, programs)
     run("sysctl -q net.ipv4.conf.weave.rp_filter=1 net.ipv6.conf.all.disable_ipv6=1")
-    change_to(())
+    change_to((), programs)
     assert settings() == ("1", "1", True, "")
 
 
 @pytest.mark.parametrize(
     ("mode", "address", "needed"),
-    [(0, "", CLOSED), (3, "", CLOSED), (0, "fe80::1/64", ()), (0, "fd00::ff:fe00:1/64", ()), (0, "169.254.1.1/16", ())],
+    [(0, "", ALL), (3, "", ALL), (0, "fe80::1/64", ()), (0, "fd00::ff:fe00:1/64", ()), (0, "169.254.1.1/16", ())],
 )
 @in_new_namespace
 def test_only_the_kernels_own_address_does_not_count(mode: int, address: str, needed: tuple[Restriction, ...]) -> None:

@@ -20,7 +20,7 @@ def for_services(*subnets: str) -> NatRules:
 @pytest.mark.parametrize(
     ("rules", "expected"),
     [
-        (None, {NO_IPV4, NO_IPV6}),
+        (None, {NO_IPV4, NO_IPV6, NO_MULTICAST}),
         (for_services(IPV4), {NO_MULTICAST, NO_IPV6}),
         (for_services(IPV6), {NO_MULTICAST, NO_IPV4}),
         (for_services(IPV4, IPV6), {NO_MULTICAST}),
@@ -36,4 +36,4 @@ def test_restrictions_follow_the_purpose_of_the_addresses(rules: NatRules | None
 @pytest.mark.parametrize("rules", [None, replace(for_services(), is_intact=False)], ids=["deleted", "flushed"])
 def test_host_with_an_address_is_left_alone_until_its_rules_are_repaired(rules: NatRules | None) -> None:
     assert restrictions(rules, has_own_address=True, has_foreign_address=False) is None
-    assert restrictions(rules, has_own_address=False, has_foreign_address=False) == (NO_IPV4, NO_IPV6)
+    assert restrictions(rules, has_own_address=False, has_foreign_address=False) == (NO_IPV4, NO_IPV6, NO_MULTICAST)
