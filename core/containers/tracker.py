@@ -17,7 +17,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from core.component import Component
-from core.containers.description import READY, STOPPED, STOPPING, UNKNOWN, Description, Endpoint
+from core.containers.description import READY, STARTING, STOPPED, STOPPING, UNHEALTHY, UNKNOWN, Description, Endpoint
 from core.containers.flap_damping import FlapDamping
 from core.containers.runs import Runs
 from core.context import Context
@@ -60,6 +60,8 @@ CONTAINERS_MAX = STREAM_FACTS_MAX // 4
 """The limit of containers that are tracked. A bridge has only 1,024 ports, so others can always make room."""
 EVICTED_SHARE = 16
 """One eviction frees up to this fraction of the limit, because it has to look at all containers."""
+OWNERS_MAX = 16
+"""The longest chain of `--net=container:` references that is followed."""
 OwnFact = AttachmentRecord | ContainerRecord
 
 
@@ -79,13 +81,16 @@ class Container:
     """The signals that Docker has sent it since it started."""
     has_started: bool = False
     """This agent has seen it start, or join a network."""
+    is_stranded: bool = False
+    """It is a sidecar whose owner has left their network namespace. Docker then leaves it there without a network."""
     damping: FlapDamping = field(default_factory=FlapDamping)
     runs: Runs = field(default_factory=Runs)
 
     @property
     def state(self) -> str:
         """Its readiness: one of `STATES`."""
-        return self.damping.state
+        state = self.damping.state
+        return UNHEALTHY if self.is_stranded and state in (READY, STARTING) else state
 
     def named_network(self, endpoint: Endpoint) -> str:
         """Return the network of an endpoint if it spans hosts by name. A description may lack that for a moment."""
@@ -260,8 +265,33 @@ class Tracker(Component):
         for ident in changed:
             if ident in self._containers:
                 self._join(ident, self._containers[ident])
-        sidecars = [ident for ident, owner in self._sidecars.items() if owner in changed] if changed else ()
-        self.changed = tuple(dict.fromkeys((*changed, *sidecars)))
+        self.changed = tuple(dict.fromkeys((*changed, *self._update_sidecars(changed)))) if changed else ()
+
+    def _update_sidecars(self, changed: Collection[str]) -> list[str]:
+        """Find out which sidecars are stranded; return those for which that has changed, or whose owner has."""
+        affected = []
+        for ident, owner in self._sidecars.items():
+            sidecar = self._containers[ident]
+            was_stranded, sidecar.is_stranded = sidecar.is_stranded, self._is_stranded(sidecar)
+            if owner in changed or sidecar.is_stranded != was_stranded:
+                affected.append(ident)
+        return affected
+
+    def _is_stranded(self, sidecar: Container) -> bool:
+        """Return whether the container that created a running sidecar's namespace is known to have left it."""
+        description = sidecar.description
+        if description is None or not (inode := description.netns_inode):
+            return False
+        for _ in range(OWNERS_MAX):
+            owner = self._containers.get(description.network_owner)
+            if owner is None:
+                return self.is_complete
+            description = owner.description
+            if description is None:
+                return False
+            if not description.network_owner:
+                return description.state == STOPPED or description.netns_inode not in (0, inode)
+        return False
 
     def _own_key(self, peer: PeerName, key: str, _record: OwnFact) -> tuple[str, ...]:
         return (key,) if peer == self._context.me else ()

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from core.containers.description import STOPPED, UNHEALTHY
 from core.containers.images import UNNAMED
-from core.containers.index import HostContainer, all_containers
+from core.containers.index import HostContainer, all_containers, is_stranded
 from core.containers.shared_labels import NO_ROOM, SHARED, TOO_LARGE, UNLABELLED, WHY_NOT_SHARED
 from core.defaults import COMPOSE_PREFIX
 from core.facts.index import FactIndex
@@ -29,7 +29,7 @@ Trait = tuple[str, str, str]
 
 
 def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Iterator[ReportedProblem]:
-    """Yield the containers on reachable hosts that are in a crash loop, or fail their health check. O(containers)."""
+    """Yield the containers on reachable hosts that are in a crash loop, or unhealthy. O(containers)."""
     for peer, _, record in all_containers(facts):
         if (record.is_crash_looping or record.state == UNHEALTHY) and peer in reached:
             host = nickname(facts, peer)
@@ -37,6 +37,13 @@ def unhealthy_containers(facts: FactIndex, reached: Collection[PeerName]) -> Ite
             if record.is_crash_looping:
                 status = f" with status {record.exit_code}" if record.exit_code else ""
                 kind, state = Problem.CONTAINER_CRASH_LOOP, f"in a crash loop: it exits{status} soon after each restart"
+            elif is_stranded(record):
+                kind = Problem.CONTAINER_UNHEALTHY
+                state = "unhealthy: it has had no network since the container whose network it shares has exited"
+                advice = (
+                    f"on {host}, once that container runs again, run 'docker restart {shlex.quote(record.name)}'; "
+                    "if it was recreated, recreate this one too"
+                )
             else:
                 kind, state = Problem.CONTAINER_UNHEALTHY, "unhealthy: it fails its health check"
                 advice += ", and the check's output under Health in 'docker inspect'"

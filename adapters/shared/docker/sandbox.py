@@ -30,6 +30,15 @@ def namespace_of(inspected: DockerContainer) -> str:
     return key if is_same else path
 
 
+def namespace_inode(pid: int) -> int:
+    """Return the inode number of a process's network namespace; 0 if that is our own, or cannot be read."""
+    try:
+        inode = os.stat(f"/proc/{pid}/ns/net").st_ino
+        return 0 if inode == os.stat(OWN).st_ino else inode
+    except OSError:
+        return 0
+
+
 def path_through(pid: int, path: str) -> str:
     """Return how this process reaches a path of another one, such as the daemon's `SandboxKey`; 0 for an unknown PID.
 
