@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
+from adapters.command.docker_wait import announced
 from adapters.shared.docker.api_version import docker_field, exchange_with_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
@@ -203,7 +204,8 @@ def send_request_raw(
 
 def header_field(daemon: str, path: str, name: bytes) -> str:
     """Return a header field of the daemon's response to HEAD; empty if it is missing. Raises: DockerError, OSError."""
-    return docker_field(_checked(daemon), path, name, timeout_s=TIMEOUT_S, context=_tls(daemon))
+    with announced(daemon, "HEAD", TIMEOUT_S):
+        return docker_field(_checked(daemon), path, name, timeout_s=TIMEOUT_S, context=_tls(daemon))
 
 
 def load(daemon: str, image: Path) -> None:
@@ -239,7 +241,10 @@ def _request(
 ) -> bytes:
     try:
         local = _checked(daemon)
-        response = exchange_with_docker(local, method, path, body, kind, timeout_s=limit_s, context=_tls(daemon))
+        with announced(daemon, method, limit_s):
+            response = exchange_with_docker(local, method, path, body, kind, timeout_s=limit_s, context=_tls(daemon))
+    except TimeoutError as error:
+        raise DockerError(0, f"Docker at {daemon} does not respond; see 'systemctl status docker'") from error
     except OSError as error:
         why = error.strerror or str(error) or "no response"
         text = f"cannot connect to Docker at {daemon}: {why.lower()}; start it, or set DOCKER_HOST to its address"

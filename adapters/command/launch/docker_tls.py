@@ -8,6 +8,7 @@ from __future__ import annotations
 import ssl
 from http import HTTPStatus
 
+from adapters.command.docker_wait import announced
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.http_client import exchange
@@ -26,7 +27,8 @@ def check_tls(options: ProxyOptions | None) -> None:
         return
     try:
         _, context = tls_contexts(options)
-        status, _ = exchange(options.docker, "GET", "/_ping", timeout_s=TIMEOUT_S, context=context)
+        with announced(options.docker, "GET", TIMEOUT_S):
+            status, _ = exchange(options.docker, "GET", "/_ping", timeout_s=TIMEOUT_S, context=context)
     except ProxyError as error:
         raise Failure(str(error)) from error
     except OSError as error:

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from adapters.command import docker_queries
+from adapters.command import docker_queries, docker_wait
 from adapters.command.docker_queries import address, inspect
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize(
@@ -45,6 +47,27 @@ def test_invalid_or_unreachable_docker_host_is_reported_with_the_cause(
     monkeypatch.setenv("DOCKER_HOST", docker_host)
     with pytest.raises(DockerError, match=message):
         inspect("web")
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_wait_for_a_hanging_daemon_is_announced_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], method: str
+) -> None:
+    daemon, notices = f"unix://{tmp_path}/d", []
+    monkeypatch.setattr(docker_wait, "QUERY_S" if method == "GET" else "CHANGE_S", 0.01)
+    with ThreadPoolExecutor(1) as command, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(f"{tmp_path}/d")
+        listener.listen()
+        with pytest.raises(DockerError, match="does not respond; see 'systemctl status docker'"):
+            docker_queries.send_request(daemon, method, "/info", limit_s=0.01)
+        assert capsys.readouterr().err == "", "an optional lookup gives up in silence"
+
+        command.submit(docker_queries.send_request, daemon, method, "/info")
+        eventually(lambda: notices.append(capsys.readouterr().err) or "".join(notices).endswith("\n"), "the notice")
+        assert "".join(notices) == f"weave: waiting for Docker at {daemon} to respond ...\n"
+        with pytest.raises(DockerError, match="does not respond"):
+            docker_queries.send_request(daemon, method, "/info", limit_s=0.1)
+    assert capsys.readouterr() == ("", "")
 
 
 def test_missing_tls_certificate_error_includes_the_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
