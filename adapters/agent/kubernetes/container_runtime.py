@@ -9,13 +9,13 @@ Source: containerd-config.toml(5), docs/cri/config.md of containerd, crio.conf(5
 from __future__ import annotations
 
 import os
-import tomllib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePath
 from typing import Any
 
 from adapters.agent.runtimes.cni.install import NETWORKS, PLUGINS
+from adapters.shared.bounded_toml import parse_toml
 
 PROCESSES = Path("/proc")
 CONTAINERD_SOCKET = "/run/containerd/containerd.sock"
@@ -58,7 +58,7 @@ def find_runtime() -> Runtime | None:
                 runtime = read(process, _option(_cmdline(PROCESSES / str(os.getppid())), "-address"))
                 if runtime is not None:
                     return runtime
-        except (OSError, ValueError, TypeError, AttributeError):
+        except (OSError, ValueError, TypeError, AttributeError, RecursionError):
             # The process has exited, or its files have become invalid since it read them.
             continue
     return None
@@ -113,11 +113,11 @@ def _crio(process: Path, socket: str) -> Runtime | None:
 
 
 def _tables(patterns: Iterable[PurePath]) -> list[Table]:
-    """Parse the matching files on the node. Raises: OSError, ValueError."""
+    """Parse the matching files on the node. Raises: OSError, ValueError, RecursionError."""
     names = (
         glob.parent / file.name for glob in patterns for file in sorted(node_path(str(glob.parent)).glob(glob.name))
     )
-    return [tomllib.loads(node_path(str(name)).read_text(encoding="utf-8-sig")) for name in names]
+    return [parse_toml(node_path(str(name)).read_text(encoding="utf-8-sig")) for name in names]
 
 
 def _merged(tables: Iterable[Table]) -> Table:

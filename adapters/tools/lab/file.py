@@ -29,12 +29,12 @@ A file lists the hosts, the links between them, and their containers:
 from __future__ import annotations
 
 import re
-import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
 
+from adapters.shared.bounded_toml import parse_toml
 from adapters.shared.input_files import FileError, read_text
 from core.formats.parse_errors import parse_error_text
 
@@ -168,7 +168,7 @@ def parse(text: str) -> LabFile:
     Raises: LabError, which gives the location of the mistake and the allowed values.
     """
     try:
-        document = tomllib.loads(text)
+        document = parse_toml(text)
     except (ValueError, RecursionError) as error:
         raise LabError(f"not valid TOML: {parse_error_text(error)}") from error
     _check_keys(document, "the file", ("lab", "host", "link", "container"))

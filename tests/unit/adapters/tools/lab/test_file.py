@@ -34,6 +34,7 @@ HEAD = '[lab]\nname = "x"\n[[host]]\nname = "A"\n[[host]]\nname = "B"\n'
     ("text", "message"),
     [
         ("[lab", "not valid TOML"),
+        (f"a{'.a' * 99} = 1", "a dotted key has more than 16 parts"),
         ('[lab]\nname = "x"', "at least one"),
         ('[[host]]\nname = "A"', r"\[lab\]: name is None"),
         ('[lab]\nname = "x.y"\n[[host]]\nname = "A"', "name is 'x.y'"),
