@@ -35,6 +35,9 @@ CONNECT_S = 5.0
 ANSWER_S = 30.0
 WATCH_S = (240, 480)
 """The duration of a watch. It is random, so that agents that started together do not reconnect together."""
+QUIET_S = 75.0
+"""How long a watch may be silent before it is renewed, which a server that hangs cannot do. TCP keepalive misses such a
+server, because its kernel still responds. Most watches get a bookmark every minute."""
 MISSING, GONE = 404, 410
 DENIED_STATUSES = (401, 403)
 """The HTTP status codes for failed authentication and for missing permissions."""
@@ -96,7 +99,7 @@ class ApiClient:
         raise ApiError(f"{path} has more than {PAGES_MAX * PAGE_SIZE} objects")
 
     async def watch(self, path: str, version: str, selector: str = "") -> AsyncGenerator[tuple[str, Json], None]:
-        """Yield the type and object of each change after a version, until the server ends the watch. Raises: ApiError.
+        """Yield the type and object of each change after a version, until the watch ends or is quiet. Raises: ApiError.
 
         The error's status is `GONE` if that version has expired; the caller must then list again.
         """
@@ -113,7 +116,7 @@ class ApiClient:
             # The server may send no event for minutes.
             yield "BOOKMARK", {}
             rest = b""
-            async for chunk in response.content.iter_any():
+            while chunk := await _next_chunk(response):
                 *lines, rest = (rest + chunk).split(b"\n")
                 if len(rest) > EVENT_SIZE_MAX:
                     raise ApiError(f"{path}: an event has more than {EVENT_SIZE_MAX} bytes")
@@ -158,7 +161,7 @@ class ApiClient:
         try:
             headers = {**HEADERS, **access.headers(), **(more or {})}
             context = access.context()
-            async with self._session.request(
+            request = self._session.request(
                 method,
                 f"{access.url}{path}",
                 params=query,
@@ -169,7 +172,11 @@ class ApiClient:
                 server_hostname=access.server_name or None,
                 # A redirect must not leak the token to another server.
                 allow_redirects=False,
-            ) as response:
+            )
+            # The limit of a watch is much longer, but its headers come at once.
+            async with asyncio.timeout(ANSWER_S):
+                response = await request
+            async with response:
                 if not 200 <= response.status < 300:
                     raise ApiError(_refusal(response.status, await _body(response, ERROR_SIZE_MAX)), response.status)
                 yield response
@@ -199,6 +206,17 @@ def metadata_of(item: Json) -> Json:
 
 def _limits(watch_s: float = 0.0) -> aiohttp.ClientTimeout:
     return aiohttp.ClientTimeout(total=watch_s + ANSWER_S, sock_connect=CONNECT_S)
+
+
+async def _next_chunk(response: aiohttp.ClientResponse) -> bytes:
+    """Return the next bytes of a watch; none if it has ended, or has been silent for `QUIET_S`."""
+    try:
+        async with asyncio.timeout(QUIET_S) as quiet:
+            return await response.content.readany()
+    except TimeoutError:
+        if not quiet.expired():
+            raise
+        return b""
 
 
 def _why_unconnected(url: str, error: OSError) -> str:

@@ -6,11 +6,13 @@ import asyncio
 from collections.abc import AsyncIterator
 
 import pytest
+from aiohttp import web
 
-from adapters.agent.kubernetes import watcher
+from adapters.agent.kubernetes import api_client, watcher
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
 from adapters.agent.kubernetes.api_credentials import ApiAccess
 from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.kubernetes.small_api_server import FakeApiServer
 
 
 class SlowServer(ApiClient):
@@ -129,5 +131,35 @@ def test_relist_request_does_not_restart_a_list_in_progress() -> None:
             listed.clear()
         task.cancel()
         await asyncio.wait([task])
+
+    asyncio.run(run())
+
+
+def test_server_that_hangs_during_a_watch_is_reported_until_it_responds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(api_client, "QUIET_S", 0.05)
+    monkeypatch.setattr(watcher, "pause", lambda _: asyncio.sleep(0))
+
+    async def hang(_request: web.Request) -> web.StreamResponse:
+        return await asyncio.Future[web.StreamResponse]()
+
+    async def run() -> None:
+        errors: asyncio.Queue[str] = asyncio.Queue()
+        ignore = lambda *_: None  # noqa: E731  # short
+        async with asyncio.timeout(UNIT_TIMEOUT_S), FakeApiServer() as server:
+            client = ApiClient(server.access)
+            nodes = watcher.Watcher(client, "/nodes", "", listed=ignore, changed=ignore, on_error=errors.put_nowait)
+            task = asyncio.create_task(nodes.run())
+            await server.wait_for_watch("nodes")
+            with monkeypatch.context() as patch:
+                patch.setattr(api_client, "ANSWER_S", 0.2)
+                server.overrides.extend([hang] * 100)
+                while not (error := await errors.get()):
+                    continue
+            assert error == "no answer in time"
+            server.overrides.clear()
+            while await errors.get():
+                continue
+            task.cancel()
+            await client.close()
 
     asyncio.run(run())
