@@ -1,4 +1,4 @@
-"""Supervises a helper process: starts or adopts it, and restarts it whenever it exits.
+"""Supervises a helper process: starts or adopts it, and restarts it whenever it exits or hangs.
 
 It is used for the DNS server (`adapters/agent/dns/process.py`), the Docker proxy and the Docker plugin
 (`docker_process.py`). Each connects to its process through `handover.py`, which adopts the process of a previous agent
@@ -8,11 +8,13 @@ if there is one.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import time
 from collections.abc import Awaitable, Callable
 
 from adapters.agent.children.handover import PersistentProcess
+from adapters.agent.children.hang_detection import wait_for_hang
 from adapters.shared.jobs import keep_running
 from core.log_level import LogLevel, WriteLog
 
@@ -57,7 +59,7 @@ class Supervisor:
             started_s = time.monotonic()
             try:
                 with await asyncio.to_thread(self._connect) as connection:
-                    reason_text = await self._follow(connection)
+                    reason_text = await self._follow_until_hang(connection)
                 status = await asyncio.to_thread(self._process.reap)
             except (OSError, RuntimeError) as error:
                 # At the host's process limit, creating a thread also fails, with a RuntimeError.
@@ -68,3 +70,18 @@ class Supervisor:
                 self._log(LogLevel.WARNING, f"{self._name}: {text}; restarting it")
             if time.monotonic() - started_s < RESTART_S:
                 await asyncio.sleep(RESTART_S)
+
+    async def _follow_until_hang(self, connection: socket.socket) -> str:
+        watchdog = asyncio.create_task(self._kill_when_hung(connection))
+        try:
+            reason_text = await self._follow(connection)
+            return "its process stopped responding" if watchdog.done() else reason_text
+        finally:
+            watchdog.cancel()
+
+    async def _kill_when_hung(self, connection: socket.socket) -> None:
+        await wait_for_hang(self._process.control_socket, self._process.pid or 0)
+        self._process.kill()
+        # A process in uninterruptible sleep survives SIGKILL, and keeps the connection open.
+        with contextlib.suppress(OSError):
+            connection.shutdown(socket.SHUT_RDWR)

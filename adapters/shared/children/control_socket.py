@@ -55,6 +55,10 @@ class Setup:
         """Serialise the setup for `setup_of`."""
         return json.dumps(asdict(self))
 
+    def control_socket(self, pid: int) -> Path:
+        """Return the path on which the process with this ID listens."""
+        return Path(f"{self.path}-{pid}.sock")
+
     def inherited(self) -> dict[str, socket.socket]:
         """Return the inherited sockets, by name. Call this only once."""
         return {name: socket.socket(fileno=number) for name, number in self.sockets.items()}
@@ -92,7 +96,7 @@ class ControlSocket:
         """Start listening. `sockets` returns the process's listening sockets, by name. Raises: OSError."""
         self._setup = setup
         self._sockets = sockets
-        self._path = Path(f"{setup.path}-{os.getpid()}.sock")
+        self._path = setup.control_socket(os.getpid())
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         self._path.unlink(missing_ok=True)
         before = os.umask(0o177)

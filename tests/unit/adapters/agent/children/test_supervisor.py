@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -14,6 +15,8 @@ from adapters.agent.children.supervisor import Supervisor
 
 class Process:
     """A fake `PersistentProcess` that has exited."""
+
+    control_socket, pid = Path(), None
 
     def reap(self) -> int:
         return 1

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from dnslib import DNSRecord
 
+from adapters.agent.children import hang_detection
 from adapters.agent.children.handover import stop_processes
 from adapters.agent.dns import process
 from adapters.agent.dns.address_check import DnsServerError, check_address
@@ -252,6 +253,24 @@ async def send_to_stalled_server(directory: Path) -> None:
 
 def test_stalled_dns_server_does_not_block_the_agent(tmp_path: Path) -> None:
     asyncio.run(send_to_stalled_server(tmp_path))
+
+
+async def freeze_server(directory: Path) -> None:
+    options = free_options()
+    agent = Agent(directory, options)
+    await until(lambda: not agent.server.status.problem)
+    frozen = agent.server.pid
+    assert frozen is not None
+    os.kill(frozen, signal.SIGSTOP)
+    await until(lambda: agent.server.pid not in (None, frozen) and not agent.server.status.problem)
+    assert not Path(f"/proc/{frozen}").exists()
+    await agent.stop(is_final=True)
+
+
+def test_frozen_dns_server_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hang_detection, "PROBE_S", 0.05)
+    monkeypatch.setattr(hang_detection, "CHECK_S", 0.1)
+    asyncio.run(freeze_server(tmp_path))
 
 
 async def check_address_while_serving(directory: Path) -> None:
