@@ -119,7 +119,7 @@ SECTIONS = (
         "a peer's first one.",
         PEER_METRICS,
     ),
-    ("Datapath", "", DATAPATH_METRICS),
+    ("Datapath", "These have no series while the kernel's counters cannot be read.", DATAPATH_METRICS),
     ("IP address management", "These are absent if the host allocates no addresses.", IPAM_METRICS),
 )
 """The title, the introduction and the metrics of each section of the reference page."""
@@ -242,6 +242,9 @@ def _relayed_samples(status: Status) -> Iterator[Sample]:
 
 
 def _datapath_samples(counters: Counters) -> Iterator[Sample]:
+    if counters.problem and counters == Counters(problem=counters.problem):
+        # Nothing was read. Zeros would look like an idle host, and then like an increase of each counter.
+        return
     for name, counts in (
         ("weave_datapath_drops_total", counters.programs),
         ("weave_guard_drops_total", counters.guard),

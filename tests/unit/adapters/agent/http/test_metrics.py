@@ -65,3 +65,13 @@ def test_path_changes_are_counted_by_peer_and_kind() -> None:
     lines = Metrics().text(status, (), Counters()).decode().splitlines()
     samples = [line for line in lines if line.startswith("weave_peer_path_changes_total{")]
     assert {line.split('"')[1]: line.split()[-1] for line in samples} == {"lost": "2", "restored": "1", "moved": "0"}
+
+
+def test_counters_that_were_not_read_have_no_series() -> None:
+    def deaths(counters: Counters) -> list[str]:
+        lines = Metrics().text(snapshot(), (), counters).decode().splitlines()
+        return [line.split()[1] for line in lines if line.startswith("weave_sleeve_deaths_total")]
+
+    assert deaths(Counters()) == ["0"]
+    assert deaths(Counters(problem="timed out")) == []
+    assert deaths(Counters(sleeve_deaths=3, problem="nft is missing")) == ["3"]
