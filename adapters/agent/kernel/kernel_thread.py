@@ -4,13 +4,14 @@ The agent's loop queues operations and state dumps, and the thread executes them
 are delivered on the asyncio thread as the events `OpsDone` and `KernelDumped`.
 
 Whatever the kernel or an external tool returns fails only that operation, even if the driver does not expect it. A
-failed dump is logged and retried, and raises an alarm if it keeps failing. Only a failed assertion of the driver, or a
-bug in `core`, terminates the agent.
+failed dump is logged and retried, and raises an alarm if it keeps failing. So does a call that never returns. Only a
+failed assertion of the driver, or a bug in `core`, terminates the agent.
 """
 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Protocol, TypeVar
@@ -29,6 +30,8 @@ RETRY_MIN_S, RETRY_MAX_S = 0.5, 10.0
 """The exponential backoff for retrying a failed dump."""
 FAILURES_FOR_ALARM = 6
 """With the backoff, these take 15.5 s. Attempts are counted instead of time, which also passes in a paused agent."""
+STUCK_S = 120.0
+"""How long one call of the driver may take before that is an alarm. Loading the programs can be slow on a weak CPU."""
 
 
 class Driver(Protocol):
@@ -79,11 +82,16 @@ class KernelThread:
         self._failed_dumps = 0
         self._dump_error = ""
         self._is_closed = False
+        self._busy_since_s: float | None = None
+        """When the thread began its present work or operation; None while it is idle."""
 
     def problems(self) -> Iterator[ReportedProblem]:
-        """Yield an alarm while dumps keep failing."""
-        if self._failed_dumps >= FAILURES_FOR_ALARM:
-            message = f"cannot read kernel state: {self._dump_error}"
+        """Yield an alarm while dumps keep failing, or the thread is stuck."""
+        since_s = self._busy_since_s
+        is_stuck = since_s is not None and time.monotonic() - since_s >= STUCK_S
+        if is_stuck or self._failed_dumps >= FAILURES_FOR_ALARM:
+            why = f"an operation has been blocked for over {STUCK_S:g} s" if is_stuck else self._dump_error
+            message = f"cannot read kernel state: {why}"
             advice = "this host can neither attach containers nor update its routes; see the agent's log"
             yield alarm(Problem.KERNEL_UNREADABLE, message, advice)
 
@@ -124,7 +132,7 @@ class KernelThread:
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run `work` on the thread, after the work that is already queued. Propagates its exceptions."""
-        return await self._asyncio.run_in_executor(self._thread, work)
+        return await self._asyncio.run_in_executor(self._thread, self._timed, work)
 
     def close(self) -> None:
         """Finish the queued work, then close the driver. Blocks until that is done."""
@@ -134,7 +142,16 @@ class KernelThread:
         self._thread.submit(self._driver.close)
         self._thread.shutdown()
 
+    def _timed(self, work: Callable[[], T]) -> T:
+        self._busy_since_s = time.monotonic()
+        try:
+            return work()
+        finally:
+            self._busy_since_s = None
+
     def _execute(self, op: Op) -> OpResult:
+        # A long batch is not stuck while it makes progress.
+        self._busy_since_s = time.monotonic()
         try:
             return self._driver.execute(op)
         except AssertionError:
@@ -168,7 +185,7 @@ class KernelThread:
                 failure = error
                 self._on_asyncio_thread(lambda: self._fail(failure, "the kernel driver failed"))
 
-        self._thread.submit(run)
+        self._thread.submit(self._timed, run)
 
     def _submit_optional(self, name: str, work: Callable[[], None]) -> None:
         """Queue work whose result nothing waits for."""
@@ -179,7 +196,7 @@ class KernelThread:
             except Exception as error:
                 self._report_failure(name, error)
 
-        self._thread.submit(run)
+        self._thread.submit(self._timed, run)
 
     def _report_failure(self, name: str, error: Exception, retry_s: float = 0.0) -> None:
         self._on_asyncio_thread(lambda: report_failure(name, error, retry_s))

@@ -117,3 +117,18 @@ def test_read_that_fails_unexpectedly_is_retried(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(kernel_thread, "RETRY_MIN_S", 0.001)
     outcome, _ = outcome_of(Kernel(AttributeError("a foreign rule")), lambda thread: thread.observe())
     assert outcome == KernelDumped(OBJECTS)
+
+
+def test_call_that_does_not_return_is_an_alarm_until_it_does(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kernel_thread, "STUCK_S", 0.0)
+    threads: list[KernelThread] = []
+    alarms: list[str] = []
+
+    class BlockedKernel(Kernel):
+        def observe(self) -> tuple[KernelObject, ...]:
+            alarms.extend(problem.result for problem in threads[0].problems())
+            return super().observe()
+
+    outcome_of(BlockedKernel(), lambda thread: (threads.append(thread), thread.observe())[1])
+    assert alarms == ["cannot read kernel state: an operation has been blocked for over 0 s"]
+    assert list(threads[0].problems()) == []
