@@ -16,11 +16,11 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from adapters.command.docker_wait import announced
 from adapters.shared.docker.api_version import docker_field, exchange_with_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
+from adapters.shared.docker.slow_requests import announced
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import (
     UNCHANGED,

@@ -15,6 +15,7 @@ from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.client import DockerError, checked
 from adapters.shared.docker.container import Json
 from adapters.shared.docker.networks import NAMED_DRIVER, RANGE_ADVICE
+from adapters.shared.docker.slow_requests import announced
 from adapters.shared.docker.tls import read_daemon_config, running_daemon
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.problems import TIMEOUT_S
@@ -34,7 +35,8 @@ def network_findings(plugin: PluginOptions | None, range_overlap: str) -> Iterat
     try:
         # Another check reports that root is needed.
         if plugin is not None and plugin.docker and os.geteuid() == 0 and (daemon := running_daemon()) is not None:
-            response = exchange_with_docker(plugin.docker, "GET", "/networks", timeout_s=TIMEOUT_S)
+            with announced(plugin.docker, "GET", TIMEOUT_S):
+                response = exchange_with_docker(plugin.docker, "GET", "/networks", timeout_s=TIMEOUT_S)
             networks = json.loads(checked("/networks", response))
             defaults, has_userland_proxy = gateway_bridge.bridge_settings(
                 *read_daemon_config(Path(f"/proc/{daemon.pid}"))

@@ -8,9 +8,9 @@ from __future__ import annotations
 import ssl
 from http import HTTPStatus
 
-from adapters.command.docker_wait import announced
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.docker.slow_requests import announced
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 

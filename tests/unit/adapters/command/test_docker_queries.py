@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command import docker_queries, docker_wait
+from adapters.command import docker_queries
 from adapters.command.docker_queries import address, inspect
+from adapters.shared.docker import slow_requests
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.docker.container import DockerContainer, parse_container
 from tests.support.waiting import eventually
@@ -54,7 +55,7 @@ def test_wait_for_a_hanging_daemon_is_announced_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], method: str
 ) -> None:
     daemon, notices = f"unix://{tmp_path}/d", []
-    monkeypatch.setattr(docker_wait, "QUERY_S" if method == "GET" else "CHANGE_S", 0.01)
+    monkeypatch.setattr(slow_requests, "QUERY_S" if method == "GET" else "CHANGE_S", 0.01)
     with ThreadPoolExecutor(1) as command, socket.socket(socket.AF_UNIX) as listener:
         listener.bind(f"{tmp_path}/d")
         listener.listen()
