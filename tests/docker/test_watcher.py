@@ -89,6 +89,23 @@ def test_dns_record_follows_container_rename_pause_restart_and_kill(docker: Live
     assert docker.lookup("old") == first
 
 
+def test_sidecar_is_unhealthy_from_its_owners_restart_until_its_own(docker: LiveRestoreDocker) -> None:
+    def has_network() -> bool:
+        return docker.try_to("exec", "helper", "ip", "link", "show", "ethwe").returncode == 0
+
+    def is_reported() -> bool:
+        return "helper on A is unhealthy: it has had no network" in docker.weave("doctor").stdout
+
+    docker.run("front")
+    docker("run", "-d", "--net=container:front", "--name", "helper", IMAGE, "sleep", "1000")
+    assert (has_network(), is_reported()) == (True, False)
+    docker("restart", "-t", "0", "front")
+    eventually(lambda: docker.lookup("front") and not has_network() and is_reported())
+    docker("restart", "-t", "0", "helper")
+    eventually(lambda: has_network() and not is_reported())
+    docker("rm", "-f", "helper", "front")
+
+
 def test_address_is_released_when_its_container_is_removed(docker: LiveRestoreDocker) -> None:
     cidr = docker.address(docker.run("gone"))
     docker("kill", "gone")

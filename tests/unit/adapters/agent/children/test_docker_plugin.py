@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.agent.children import hang_detection
 from adapters.agent.children.docker_plugin import DockerPlugin
 from adapters.agent.children.handover import ROOT, find_processes, stop_processes
 from adapters.agent.part import StartError
@@ -86,6 +87,30 @@ def test_crashed_plugin_is_restarted_without_failing_dockers_request(tmp_path: P
         await process.close(is_final=True)
 
     asyncio.run(scenario())
+
+
+def test_frozen_plugin_of_a_previous_agent_is_replaced_without_failing_dockers_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(hang_detection, "PROBE_S", 0.05)
+    monkeypatch.setattr(hang_detection, "CHECK_S", 0.1)
+    log: list[str] = []
+
+    async def scenario() -> None:
+        previous, process = (DockerPlugin(options(tmp_path), tmp_path, lambda _, it: log.append(it)) for _ in range(2))
+        await previous.start()
+        await previous.ready()
+        await previous.close(is_final=False)
+        await process.start()
+        await process.ready()
+        (frozen,) = await asyncio.to_thread(pids, tmp_path)
+        os.kill(frozen, signal.SIGSTOP)
+        assert b"200" in await asyncio.to_thread(activate, tmp_path / "p" / "w.sock")
+        await wait_for_exit(frozen)
+        await process.close(is_final=True)
+
+    asyncio.run(scenario())
+    assert "the Docker plugin: its process stopped responding; restarting it" in log
 
 
 def test_plugin_process_left_by_a_previous_agent_can_be_stopped(tmp_path: Path) -> None:
