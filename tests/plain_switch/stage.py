@@ -165,6 +165,9 @@ class Stage:
     def close_sockets(self) -> None:
         for number in list(self.connections):
             self.drop_connection(number)
+        for sock in self.listeners.values():
+            # A program that the other network's thread is just starting has a copy, which would keep the port in use.
+            sock.shutdown(socket.SHUT_RDWR)
         for sock in (*self.udp.values(), *self.listeners.values()):
             sock.close()
         self.udp, self.listeners, self.last_clients = {}, {}, {}
