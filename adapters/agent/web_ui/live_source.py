@@ -13,11 +13,10 @@ from adapters.agent.web_ui.event_stream import DrawMap
 from core.health.link_quality import loss_text, round_trip_text
 from core.replica import Replica
 from core.types import PeerName
-from core.views.snapshot import Snapshot
-from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.rates import Traffic, rates
 from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Section, link_id
+from core.views.topology_map.whole_map import map_of
 
 T = TypeVar("T")
 
@@ -49,7 +48,7 @@ class LiveSource:
     async def view(self, compute: Callable[[DrawMap], T]) -> T:
         """Run a function on the map's thread. Its argument draws the map of a snapshot taken after this call."""
         queue = self._status.queue(Lane.MAP, is_root=False)
-        return await queue.run(compute, lambda snapshot: compute(partial(_draw, snapshot)))
+        return await queue.run(compute, lambda snapshot: compute(partial(map_of, snapshot)))
 
     async def routes(self, host: PeerName) -> Section:
         """Return the relayed routes of one host."""
@@ -70,7 +69,3 @@ class LiveSource:
         """Return the round-trip time and the loss of each link of this host, as text."""
         me, links = self._replica.facts.me.peer, await self._status.measure_links()
         return {link_id(me, peer): (round_trip_text(quality), loss_text(quality)) for peer, quality in links.items()}
-
-
-def _draw(snapshot: Snapshot) -> dict[str, Section]:
-    return draw(snapshot.status, snapshot.facts, snapshot.problems, snapshot.projects)

@@ -16,11 +16,12 @@ from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.options.settings import Settings
 from core.config import Config
 from core.types import PeerName
+from core.views.past_snapshot import past_snapshot
 from core.views.past_status import Past
-from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.event_log import LogEntry, describe_changes
 from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Picture
+from core.views.topology_map.whole_map import map_of
 
 COLUMNS = 240
 """The number of histogram columns. The chart is a few hundred pixels wide."""
@@ -93,8 +94,7 @@ class TopologyHistory:
         return json.dumps(document, separators=(",", ":"))
 
     def _draw(self, state: HistoryPast) -> Picture:
-        past_view = self._view_of(state)
-        return draw(past_view.describe(), past_view.context.facts)
+        return map_of(past_snapshot(self._view_of(state)))
 
     def _view_of(self, state: HistoryPast) -> Past:
         return Past(self.config, state.streams, state.requested_ms, random.Random(0))

@@ -1,0 +1,31 @@
+"""Draws the web UI's map of one `Snapshot`. The present and the past both use it, so they cannot differ in content."""
+
+from __future__ import annotations
+
+from core.facts.membership import membership_of
+from core.views.departed_hosts import departed_hosts
+from core.views.snapshot import Snapshot
+from core.views.topology_map.build_snapshot import draw
+from core.views.topology_map.snapshot import Item, Section
+
+
+def map_of(snapshot: Snapshot) -> dict[str, Section]:
+    """Return the sections of `draw`, and the section `departed`. O(all facts).
+
+    That section has the hosts that the map omits, because a service, an event or a URL may still name one. Its fields
+    are `nickname`, `state`, such as `left` or `removed`, and `about`, which completes a sentence about the host.
+    """
+    sections = draw(snapshot.status, snapshot.facts, snapshot.problems, snapshot.projects)
+    return {**sections, "departed": _departed(snapshot)}
+
+
+def _departed(snapshot: Snapshot) -> Section:
+    section: dict[str, Item] = {}
+    for peer, nickname in departed_hosts(snapshot.status, snapshot.facts).items():
+        membership = membership_of(snapshot.context, peer)
+        if membership.has_departed or membership.is_excluded:
+            state, about = membership.name.lower().replace("_", " "), membership.value
+        else:
+            state, about = "absent", "is not connected, and has no addresses or containers"
+        section[peer] = {"nickname": nickname, "state": state, "about": about}
+    return section
