@@ -30,10 +30,10 @@ from tests.endurance.site import (
 )
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
+from tests.support.web_ui import LIVE_REQUEST
 
 STATUS_ADDRESS = ("127.0.0.1", 6784)
 MONITORED = ("/healthz", f"/healthz?project={PROJECT}", "/metrics")
-LIVE_REQUEST = b"GET /picture/live HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n"
 VISITORS = ((f"{PLUGIN} --net=weave", "app"), (f"{PLUGIN} --net={PROJECT_NETWORK}", "web"), (PROXY, "crawler"))
 """The ways to start a container that comes and goes, each with a container that can reach it."""
 ETH_P_ALL = 3
@@ -138,7 +138,7 @@ def _open_web_ui(host: Namespace) -> socket.socket:
 def _read_events(stream: socket.socket) -> None:
     with suppress(BlockingIOError):
         while data := stream.recv(1 << 16):
-            assert not re.match(rb"HTTP/1.1 [^2]", data), data
+            assert not re.match(rb"HTTP/1.1 (?!101)", data), data
         raise ConnectionError("the agent has closed the event stream")
 
 

@@ -49,7 +49,7 @@ def find() -> str | None:
 
 
 class Browser:
-    """A browser with a single tab."""
+    """A browser, of which one tab is controlled."""
 
     def __init__(self, *, size: tuple[int, int] = (1280, 800), prefix: Sequence[str] = ()) -> None:
         """Start the browser. `prefix` is a command prefix, such as `ip netns exec NAME`. Raises: BrowserError."""
@@ -109,6 +109,14 @@ class Browser:
         if answer.get("errorText"):
             raise BrowserError(f"{url}: {answer['errorText']}")
         self.wait_for("document.readyState === 'complete'")
+
+    def open_other_tab(self, url: str) -> str:
+        """Open a URL in a further tab, and return the tab's ID. Raises: BrowserError."""
+        return str(self._call("Target.createTarget", url=url, background=True)["targetId"])
+
+    def close_other_tab(self, tab: str) -> None:
+        """Close a tab that `open_other_tab` has opened. Raises: BrowserError."""
+        self._call("Target.closeTarget", targetId=tab)
 
     def block(self, *urls: str) -> None:
         """Block requests for URLs that match these patterns, replacing any earlier patterns."""

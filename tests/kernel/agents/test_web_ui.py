@@ -1,8 +1,10 @@
-"""Tests a real agent's web UI in a real browser: the view of two hosts, live updates, and past states."""
+"""Tests a real agent's web UI in a real browser: the view of two hosts, live updates, past states, and outages."""
 
 from __future__ import annotations
 
 import os
+import re
+import signal
 import sys
 import time
 from collections.abc import Iterator
@@ -10,11 +12,15 @@ from pathlib import Path
 
 import pytest
 
+from adapters.shared import agent_process
+from adapters.tools.lab import kernel as lab_kernel
 from adapters.tools.lab.hosts import Lab, command
 from tests.support import browser as browsers
 from tests.support.browser import Browser, BrowserError
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.support.waiting import eventually
+from tests.unit.adapters.agent.web_ui.pages import await_text, is_visible, navigate, text_of
 
 pytestmark = [
     NEEDS_PRIVILEGES,
@@ -132,6 +138,8 @@ def test_web_ui_lists_services_with_their_targets_and_health(page: Browser, lab:
         assert expected in listed
     page.evaluate("document.querySelector('#table tbody button').click()")
     assert "exported" in details(page, "weave why shop")
+    await_text(navigate(page, "host=bob"), "details", "Service address 10.")
+    assert "exposed" not in (text_of(page, "events") + text_of(page, "details")).lower()
     assert lab.run("ann", "weave", "service", "rm", "shop").returncode == 0
     page.wait_for("document.getElementById('events').innerText.includes('service shop was removed')")
 
@@ -146,6 +154,64 @@ def test_web_ui_shows_the_traffic_rate_of_a_link(page: Browser, lab: Lab) -> Non
     finally:
         ping.terminate()
         ping.wait()
+
+
+def signal_agent(page: Browser, number: signal.Signals) -> int:
+    """Send a signal to the agent that serves the page, and return its PID once the page has marked itself as stale."""
+    await_text(page, "feed", "live")
+    pid = agent_process.running_pid(lab_kernel.directory(NAME, "ann") / "run")
+    assert pid is not None
+    os.kill(pid, number)
+    # The page's timers fire in order, so this holds however busy the machine is.
+    page.evaluate("new Promise((done) => requestAnimationFrame(() => setTimeout(done, 5000)))")
+    assert page.evaluate("document.body.hasAttribute('data-stale')")
+    return pid
+
+
+def assert_nothing_looks_current(page: Browser) -> None:
+    await_text(page, "health", "status unknown")
+    assert (text_of(page, "feed"), text_of(page, "live")) == ("stale", "Stale")
+    assert page.evaluate("document.title").startswith("(stale)")
+    assert not re.search(r"\bnow\b|B/s|round trip", page.evaluate("document.body.innerText"))
+    parts = "[...document.querySelectorAll('body > :is(header, main, footer)')]"
+    assert page.evaluate(f"{parts}.map((part) => getComputedStyle(part).filter)") == ["grayscale(1)"] * 3
+    page.evaluate("scrollTo(0, document.body.scrollHeight)")
+    assert is_visible(page, "document.getElementById('banner')")
+
+
+def test_frozen_agent_makes_a_phones_page_stale_within_five_seconds_until_it_resumes(page: Browser, lab: Lab) -> None:
+    page.device(390, 664, is_phone=True)
+    await_text(navigate(page, "host=bob"), "details", "Last contact now")
+    try:
+        signal_agent(page, signal.SIGSTOP)
+        assert_nothing_looks_current(page)
+        assert page.evaluate("scrollY") > 0
+    finally:
+        os.kill(agent_process.running_pid(lab_kernel.directory(NAME, "ann") / "run"), signal.SIGCONT)
+        page.device(1280, 760)
+    await_text(page, "details", "Last contact now")
+    await_text(page, "feed", "live")
+
+
+def test_killed_agent_makes_the_page_stale_and_its_return_keeps_the_events(page: Browser, lab: Lab) -> None:
+    lab.add_container("bob", "queue")
+    lab.attach("bob", "queue")
+    await_text(navigate(page, "host=bob"), "events", "queue on bob is attached")
+    pid = signal_agent(page, signal.SIGKILL)
+    assert_nothing_looks_current(page)
+    # Grabbing the slider requests the history, which fails.
+    page.evaluate("document.getElementById('slider').dispatchEvent(new Event('pointerdown'))")
+    page.wait_for("document.getElementById('slider').disabled")
+    eventually(lambda: not agent_process.is_alive(pid))
+    lab.launch("ann")
+    await_text(page, "details", "Last contact now")
+    page.wait_for("document.getElementById('when').innerText === 'now' && !document.getElementById('slider').disabled")
+    assert text_of(page, "banner") == ""
+    await_text(page, "events", "events may be missing")
+    assert "queue on bob is attached" in text_of(page, "events")
+    assert all("ERR_" in line or "WebSocket" in line for line in page.console), page.console
+    page.console.clear()
+    navigate(page, "")
 
 
 def test_http_api_rejects_a_foreign_host_header(page: Browser, lab: Lab) -> None:

@@ -1,47 +1,8 @@
-// The client of the agent's API: the live event stream, and past topology maps.
+// The client of the agent's HTTP API: past topology maps, and the routes of a large network.
 
-const AGAIN_MS = 3000;
+const REQUEST_TIMEOUT_MS = 120000; // as long as the agent waits for a large response to be read
 
-// Dispatches server-sent events to the callbacks `whole`, `change`, `rates`, `quality` and `state`.
-export class Feed {
-  constructor(callbacks) {
-    this.callbacks = callbacks;
-    this.seq = -1;
-    this.source = null;
-    this.open();
-  }
-
-  open() {
-    const source = new EventSource("/picture/live");
-    this.source = source;
-    source.addEventListener("picture", (event) => {
-      const told = JSON.parse(event.data);
-      this.seq = told.seq;
-      this.callbacks.state("live", "live");
-      this.callbacks.whole(told);
-    });
-    source.addEventListener("change", (event) => {
-      const told = JSON.parse(event.data);
-      // After a missed event the state is unknown, so reconnect for a full snapshot.
-      if (told.seq !== this.seq + 1) return this.again(0);
-      this.seq = told.seq;
-      this.callbacks.change(told);
-      return undefined;
-    });
-    source.addEventListener("rates", (event) => this.callbacks.rates(JSON.parse(event.data)));
-    source.addEventListener("quality", (event) => this.callbacks.quality(JSON.parse(event.data)));
-    source.addEventListener("error", () => {
-      this.callbacks.state("lost", "the agent is not responding");
-      // The browser reconnects by itself, unless the agent has rejected the request.
-      if (source.readyState === EventSource.CLOSED) this.again(AGAIN_MS);
-    });
-  }
-
-  again(afterMs) {
-    this.source.close();
-    setTimeout(() => this.open(), afterMs);
-  }
-}
+let pending = new AbortController();
 
 // Fetches past topology maps, one at a time. While a request is pending, only the latest further one is kept.
 export class Archive {
@@ -64,7 +25,7 @@ export class Archive {
         const found = await json(`/picture/then?${new URLSearchParams(asked)}`);
         if (this.wanted === null) this.told(found);
       } catch (error) {
-        this.failed(error.message);
+        if (this.wanted === null) this.failed(error.message);
       }
     }
     this.isBusy = false;
@@ -79,7 +40,7 @@ export class RouteLookup {
     this.isBusy = false;
   }
 
-  // `atMs` is null for the present, whose routes are fetched again whenever `revision` changes.
+  // `atMs` is null for the present. The routes are fetched again whenever `revision` changes.
   async request(host, atMs, revision) {
     const query = String(new URLSearchParams({ host, ...(atMs === null ? {} : { at_ms: Math.floor(atMs) }) }));
     if (this.wanted?.query === query && this.wanted.revision === revision) return;
@@ -95,8 +56,22 @@ export class RouteLookup {
   }
 }
 
+// Abort all pending requests. On a stalled connection, they would delay the next ones until their timeout.
+export function abortRequests() {
+  pending.abort();
+  pending = new AbortController();
+}
+
+// The agent has responded with an error, whose message is its explanation.
+class Refusal extends Error {}
+
 export async function json(path) {
-  const response = await fetch(path, { cache: "no-store" });
-  if (!response.ok) throw new Error((await response.text()).trim());
-  return response.json();
+  const signal = AbortSignal.any([pending.signal, AbortSignal.timeout(REQUEST_TIMEOUT_MS)]);
+  try {
+    const response = await fetch(path, { cache: "no-store", signal });
+    if (!response.ok) throw new Refusal((await response.text()).trim());
+    return await response.json();
+  } catch (error) {
+    throw error instanceof Refusal ? error : new Error("the agent is not responding", { cause: error });
+  }
 }

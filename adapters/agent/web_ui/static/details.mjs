@@ -4,6 +4,7 @@ import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, containerTone, count, encryptionOf, headline, inOrder, isReady, lastContact, percent, readiness, serviceTone, since, transportOf } from "./format.mjs";
 import { linkKey } from "./model.mjs";
 import { LOSSY, notesOf, optionsOf, pairName, relayTitle, relaysOfPair } from "./route_text.mjs";
+import { linkTo } from "./url_fragment.mjs";
 
 const SHOWN_MAX = 60;
 const SOME_MAX = 12;
@@ -31,14 +32,43 @@ export class Details {
       problems: this.problem,
     };
     if (thing && !item && thing.section === "problems") {
-      refill(this.parent, this.head("Problem", "Resolved"), this.problemList("Remaining problems"));
+      refill(this.parent, this.head("Problem", this.model.isPast ? "Not present at this time" : "Resolved"), this.problemList("Remaining problems"));
     } else if (thing && !item && thing.section === "relayed") {
       refill(this.parent, this.formerPair(thing.key));
-    } else if (thing && !item) {
-      refill(this.parent, this.head("Removed", thing.section === "containers" ? "container" : thing.key), element("p", {}, "This item no longer exists."));
+    } else if (thing && !item && thing.section === "peers") {
+      refill(this.parent, this.departedHost(thing.key));
+    } else if (thing && !item && thing.section in show) {
+      refill(this.parent, this.absentItem(thing));
     } else if (item && show[thing.section]) {
       refill(this.parent, show[thing.section].call(this, thing.key, item));
     } else refill(this.parent, this.summary());
+  }
+
+  absentItem({ section, key }) {
+    const [one, two] = key.split("\t");
+    const title = { containers: "container", links: pairName(this.model, { one, two }) }[section] ?? key;
+    if (this.model.isPast) return [this.head("Absent", title), element("p", {}, "This item did not exist at this time.")];
+    return [this.head("Removed", title), element("p", {}, "This item no longer exists.")];
+  }
+
+  departedHost(key) {
+    const { model } = this;
+    const item = model.section("departed").get(key);
+    const label = model.label(key);
+    return [
+      this.head("Host", label, item ? badge(item.state, "neutral") : null),
+      element("p", {}, item ? `${label} ${item.about}.` : "This host is not in the network at this time."),
+      facts([["Peer name", code(key)]]),
+      why(label),
+    ];
+  }
+
+  // Why a service's host serves no traffic; null if it does. One that has left keeps its route for a minute.
+  lostBadge(peer, lostHosts) {
+    const [item, departed] = ["peers", "departed"].map((section) => this.model.section(section).get(peer));
+    if (departed) return badge(departed.state, "bad");
+    if (!lostHosts.includes(peer)) return null;
+    return badge(!item ? "not in the network" : item.is_revoked ? "revoked" : "unreachable", "bad");
   }
 
   head(kind, title, ...badges) {
@@ -86,8 +116,8 @@ export class Details {
         ["New hosts", host.is_locked ? "by invitation only: the network is locked" : null],
         ["Version", host.version],
         ...this.groups(),
-        ["Disk", host.disk || "ok"],
-        ["Not connected", tries ? element("a", { class: "link", href: "#list=tries", data: { key: "tries" } }, count(tries, "address", "addresses")) : null],
+        ["Disk", model.isPast ? null : host.disk || "ok"],
+        ["Not connected", tries ? element("a", { class: "link", href: linkTo({ list: "tries" }), data: { key: "tries" } }, count(tries, "address", "addresses")) : null],
       ]),
       ...this.relayedPairList(),
       element("p", { class: "hint" }, "Select a host to see its routes, or a link, network or container to see its details."),
@@ -111,8 +141,10 @@ export class Details {
 
   outageList() {
     const outages = [...this.model.section("outages")].sort(([one], [other]) => inOrder(one, other));
-    const line = ([name, { cause }]) => element("li", {}, badge("down", "bad"), " ", this.to("namespaces", name, name), element("small", {}, cause));
-    return outages.length ? listOf("Projects that are down", outages, line, SOME_MAX) : [];
+    const projects = [...outages, ...this.model.stoppedProjects.map((name) => [name, null])];
+    const line = ([name, outage]) =>
+      element("li", {}, outage ? badge("down", "bad") : badge("stopped", "neutral"), " ", this.to("namespaces", name, name), element("small", {}, outage?.cause));
+    return projects.length ? listOf("Projects that are down", projects, line, SOME_MAX) : [];
   }
 
   // A heading and links to the problems that pass a test, the worst first; nothing if there are none.
@@ -132,7 +164,7 @@ export class Details {
       for (const kind of [...model.section(list).values()].map(kindOf)) if (kind) numbers.set(kind, (numbers.get(kind) || 0) + 1);
       return lines([...numbers].slice(0, SOME_MAX).map(([kind, number]) => {
         const find = kind.split(" ").map((word) => `${column}:${word}`).join(" ");
-        return element("a", { class: "link", href: `#${new URLSearchParams({ list, find })}`, data: { key: find } }, `${kind}: ${number.toLocaleString("en")}`);
+        return element("a", { class: "link", href: linkTo({ list, find }), data: { key: find } }, `${kind}: ${number.toLocaleString("en")}`);
       }));
     };
     return [
@@ -155,7 +187,7 @@ export class Details {
       this.head("Host", model.label(key), state),
       facts([
         ["Address", item.address && code(item.address)],
-        ["Last contact", lastContact(item)],
+        ["Last contact", lastContact(item, model)],
         ["Version", item.version],
         ["Ephemeral", item.is_ephemeral ? "yes: removed automatically if it stays unreachable" : null],
         ["Options", optionsOf(item).join(", ")],
@@ -166,7 +198,8 @@ export class Details {
         ["Short ID", item.short_id],
         ["Owns", Number(item.addresses) ? `${Number(item.addresses).toLocaleString("en")} addresses${this.sharesOf(key)}` : this.noRange(item)],
         ["In use", count(item.active, "address", "addresses")],
-        ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => exposedAddresses(model.section("exposed").get(id))).join(", ")],
+        ["Exposed address", ownAddresses(model, key, true)],
+        ["Service address", ownAddresses(model, key, false)],
         ["Facts", item.facts],
       ]),
       ...this.problemList("Problems", ([, problem]) => problem.peer === key),
@@ -329,7 +362,6 @@ export class Details {
   }
 
   link(key, item) {
-    const rate = this.model.rates[key];
     const transport = transportOf(item);
     const states = {
       established: "established",
@@ -355,16 +387,24 @@ export class Details {
         ["MTU", item.mtu],
         ["Round trip", this.model.qualityOf(key)[0]],
         ["Loss", this.model.qualityOf(key)[1]],
-        ["Rate", rate ? `${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : item.one === this.model.host.peer || item.two === this.model.host.peer ? "idle" : "known only on the two hosts"],
+        ["Rate", this.rateOf(key, item)],
         ...ends,
       ]),
       ...this.problemList("Problems", ([, problem]) => item.is_lossy && problem.kind === "packet-loss" && [item.one, item.two].includes(problem.peer)),
     ];
   }
 
+  // Null unless the map is current, because the history has no rates.
+  rateOf(key, link) {
+    const { rates, host, isCurrent } = this.model;
+    if (!isCurrent) return null;
+    if (rates[key]) return `${bytesPerSecond(rates[key][0])} out, ${bytesPerSecond(rates[key][1])} in`;
+    return [link.one, link.two].includes(host.peer) ? "idle" : "known only on the two hosts";
+  }
+
   service(_key, item) {
     const endpoints = item.endpoints.map((one) => [code(`${one.address} port ${one.port}`), " on ", this.toPeer(one.peer), one.trouble ? ` – ${one.trouble}` : ""]);
-    const hostLine = (peer) => [this.toPeer(peer), ...(item.lost_hosts.includes(peer) ? [" ", badge("unreachable", "bad")] : [])];
+    const hostLine = (peer) => [this.toPeer(peer), " ", this.lostBadge(peer, item.lost_hosts)];
     return [
       this.head("Service", item.name, badge(item.trouble ? "unhealthy" : "healthy", item.trouble ? "bad" : "good")),
       facts([
@@ -524,7 +564,12 @@ function why(what, topic = "its history") {
   return element("p", { class: "hint" }, `To see ${topic}, run `, code(`weave why ${what}`));
 }
 
-// A host's own addresses, each with its network unless that is the default one.
-function exposedAddresses({ addresses, address_networks: networks }) {
-  return addresses.map((address, index) => (networks[index] === "weave" ? address : `${address} (${networks[index]})`));
+// A host's addresses from `weave expose`, or those for services; each with its network unless that is the default one.
+function ownAddresses(model, peer, isExposed) {
+  const texts = (model.exposedOf.get(peer) || []).flatMap((id) => {
+    const { addresses, address_networks: networks, exposed } = model.section("exposed").get(id);
+    const labelled = addresses.map((address, index) => (networks[index] === "weave" ? address : `${address} (${networks[index]})`));
+    return labelled.filter((_, index) => exposed.includes(addresses[index]) === isExposed);
+  });
+  return texts.join(", ");
 }

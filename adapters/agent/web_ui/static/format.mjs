@@ -116,10 +116,11 @@ export function encryptionOf(link) {
 }
 
 // The agent records when it lost the route to a host, which takes up to two minutes after the last contact.
-export function lastContact(peer) {
+export function lastContact(peer, model) {
   if (peer.is_me) return "";
-  if (peer.is_reachable) return "now";
-  return peer.lost_at_ms ? `before ${clock(peer.lost_at_ms)} UTC` : "moments ago";
+  if (peer.is_reachable) return model.isCurrent ? "now" : `${clock(model.atMs)} UTC`;
+  if (peer.lost_at_ms) return `before ${clock(peer.lost_at_ms)} UTC`;
+  return model.isCurrent ? "moments ago" : `before ${clock(model.atMs)} UTC`;
 }
 
 // A problem's message up to its explanation, which follows a colon or is in parentheses. It has at least three words.
@@ -127,11 +128,15 @@ export function headline(problem) {
   return /^(\S+ \S+ .+?)(?:: | \()/.exec(problem.message)?.[1] ?? problem.message;
 }
 
-// The projects that are down, as a sentence.
-export function outageHeadline(projects) {
-  if (projects.length === 1) return `${projects[0]} is down`;
+// The projects that are in one state, as a sentence.
+export function projectsHeadline(projects, state) {
+  if (projects.length === 1) return `${projects[0]} is ${state}`;
   const named = projects.length <= 3 ? projects : [projects[0], `${projects.length - 1} other projects`];
-  return `${named.slice(0, -1).join(", ")} and ${named.at(-1)} are down`;
+  return `${named.slice(0, -1).join(", ")} and ${named.at(-1)} are ${state}`;
+}
+
+export function sentence(text) {
+  return `${text[0].toUpperCase()}${text.slice(1)}.`;
 }
 
 // Natural sort order, for names that contain numbers.

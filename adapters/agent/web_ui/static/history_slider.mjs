@@ -11,16 +11,20 @@ const TIME_WIDTH = 76; // pixels that a time on the axis needs
 const AXIS = 13; // height of the times
 
 export class Time {
-  constructor(moved, returned) {
+  // `moved` is called when the user chooses a time, and `renewed` when `error` may have changed.
+  constructor(moved, renewed) {
     this.moved = moved;
-    this.returned = returned;
+    this.renewed = renewed;
+    this.error = ""; // why there is no history
     this.slider = byId("slider");
     this.canvas = byId("columns");
     this.past = null;
     this.atMs = null; // null is now
+    this.sinceMs = null; // the start of the period whose events are listed
     this.slider.addEventListener("input", () => {
       const ms = Number(this.slider.value);
-      if (this.past && ms >= Number(this.slider.max)) this.live();
+      // The slider's last step may end before its maximum.
+      if (ms + Number(this.slider.step) > Number(this.slider.max)) this.live();
       else this.go(ms);
     });
     // Refresh the history when the slider is grabbed, so that it includes the latest changes.
@@ -30,55 +34,62 @@ export class Time {
     byId("earlier").addEventListener("click", () => this.step(-1));
     byId("later").addEventListener("click", () => this.step(1));
     new ResizeObserver(() => this.paint()).observe(this.canvas);
-    this.renew();
     setInterval(() => this.renew(), RENEW_MS);
   }
 
   async renew() {
     try {
       this.past = await json("/picture/past");
+      this.error = "";
     } catch (error) {
       this.past = null;
-      this.say(error.message);
+      this.error = error.message;
     }
+    this.renewed();
     for (const id of ["slider", "earlier", "later"]) byId(id).disabled = !this.past;
     if (!this.past) return;
     const { begin_ms: begin, end_ms: end } = this.past;
     this.slider.min = String(begin);
     this.slider.max = String(end);
     this.slider.step = String(Math.max(1, Math.round((end - begin) / 2000)));
-    if (this.atMs === null) this.slider.value = String(end);
+    this.slider.value = String(this.atMs ?? end);
     this.paint();
   }
 
-  go(ms) {
-    this.atMs = ms;
-    this.slider.value = String(ms);
-    this.slider.setAttribute("aria-valuetext", `${clock(ms)} UTC`);
-    byId("live").setAttribute("aria-pressed", "false");
-    document.body.dataset.mode = "past";
-    this.say(`${clock(ms)} UTC`);
+  // The period of the events starts at `sinceMs`, or else with the histogram's column.
+  go(ms, sinceMs = null) {
     const { begin_ms: begin, end_ms: end, columns } = this.past;
     const width = (end - begin + 1) / columns.length;
-    this.moved(ms, begin + Math.floor(Math.max(0, ms - begin - 1) / width) * width);
+    this.atMs = ms;
+    this.sinceMs = sinceMs ?? Math.floor(begin + Math.floor(Math.max(0, ms - begin - 1) / width) * width);
+    this.slider.value = String(ms);
+    this.slider.setAttribute("aria-valuetext", `${clock(ms)} UTC`);
+    document.body.dataset.mode = "past";
+    this.moved();
   }
 
-  // Go to the time in a URL, or the nearest one in the history; return whether there is a history.
-  async travel(ms) {
+  // Go to the time in a URL, or as near as the history allows. Return a notice if that is another time.
+  async travel(ms, sinceMs) {
     await this.renew();
-    if (this.past) this.go(Math.min(this.past.end_ms, Math.max(this.past.begin_ms, ms)));
-    return Boolean(this.past);
+    const missing = `The state at ${clock(ms)} UTC is not available`;
+    if (!this.past) {
+      this.live();
+      return `${missing}: ${this.error}. This is the present state.`;
+    }
+    const { begin_ms: begin, end_ms: end } = this.past;
+    const nearest = Math.min(end, Math.max(begin, ms));
+    this.go(nearest, sinceMs >= 0 && sinceMs <= nearest ? sinceMs : null);
+    if (ms < begin) return `${missing}: this host's history begins at ${clock(begin)} UTC. This is its earliest state.`;
+    return ms > end ? `${missing}: this host's history ends at ${clock(end)} UTC. This is its latest state.` : "";
   }
 
   live() {
     this.atMs = null;
     this.slider.value = this.slider.max;
     this.slider.setAttribute("aria-valuetext", "now");
-    byId("live").setAttribute("aria-pressed", "true");
     delete document.body.dataset.mode;
-    this.say("now");
     this.renew();
-    this.returned();
+    this.moved();
   }
 
   // Jump to the end of the nearest interval in which something changed.
@@ -92,10 +103,6 @@ export class Time {
       if (columns[at]) return this.go(Math.min(end, begin + Math.ceil((at + 1) * width)));
     }
     return direction > 0 ? this.live() : this.go(begin);
-  }
-
-  say(text) {
-    byId("when").textContent = text;
   }
 
   // A logarithmic scale keeps a single change visible next to thousands.

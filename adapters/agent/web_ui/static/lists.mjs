@@ -65,7 +65,7 @@ const listsOf = (groupKind) => [
     ["Host", (item, key, model) => model.label(key)],
     ["Address", (item) => item.address],
     ["Route", (item, key, model) => (item.is_me ? "this host" : item.is_revoked ? "revoked" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
-    ["Last contact", lastContact],
+    ["Last contact", (item, key, model) => lastContact(item, model)],
     ["Containers", (item, key, model) => model.countOf(model.containersOf.get(key))],
     ["Version", (item) => item.version],
     ["Kind", (item) => [item.is_ephemeral ? "ephemeral" : "permanent", ...optionsOf(item)].join(", ")],
@@ -194,6 +194,7 @@ export class Lists {
           type: "button",
           role: "tab",
           id: `list-${section}`,
+          data: { key: section },
           "aria-controls": "table",
           "aria-selected": String(at === index),
           tabindex: at === index ? "0" : "-1",
@@ -245,7 +246,7 @@ export class Lists {
     if (!this.isVisible) return;
     const [section, title, columns, caption = title] = this.lists[this.shown];
     // Sorting 30,000 rows takes most of a second: it is not repeated for each key of a search, or for new rates.
-    const basis = [this.model.containersOf, this.sorted, section === "links" && this.model.rates, section === "links" && this.model.quality];
+    const basis = [this.model.containersOf, this.model.isCurrent, this.sorted, section === "links" && this.model.rates, section === "links" && this.model.quality];
     if (basis.some((one, index) => one !== this.made?.basis[index])) {
       const all = [...this.model.section(section)].map(([key, item]) => [key, columns.map(([, text]) => String(text(item, key, this.model))), item]);
       this.sort(all, section, columns);

@@ -1,64 +1,86 @@
 // The web UI's entry point: feeds the agent's events into the model, and connects the model to the views.
 
-import { Details, badge, swatch } from "./details.mjs";
-import { byId, element, onFrame, refill } from "./dom.mjs";
-import { Archive, Feed, RouteLookup } from "./api_client.mjs";
+import { Archive, RouteLookup } from "./api_client.mjs";
+import { Details } from "./details.mjs";
+import { byId, element, onFrame } from "./dom.mjs";
+import { EventList } from "./event_list.mjs";
+import { Feed } from "./feed.mjs";
+import { clock, count, timeOfDay } from "./format.mjs";
+import { keepFocusVisible, showFreshness } from "./freshness.mjs";
 import { Graph } from "./graph.mjs";
+import { showHeader } from "./header.mjs";
 import { hostOf } from "./highlight.mjs";
+import { Time } from "./history_slider.mjs";
 import { listen } from "./keys.mjs";
 import { showLegend } from "./legend.mjs";
 import { Lists } from "./lists.mjs";
 import { Model } from "./model.mjs";
-import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
-import { pairCounts } from "./route_text.mjs";
-import { Time } from "./history_slider.mjs";
-import { TRANSPORTS, clock, count, encryptionOf, headline, outageHeadline, timeOfDay, transportOf } from "./format.mjs";
+import * as place from "./url_fragment.mjs";
 
-const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];
 
 const live = new Model(); // the latest state; shown unless the time slider is in the past
 const model = new Model(); // what is shown
-const state = { selected: null, isPast: false, then: null, matches: [], events: [], health: "", routesRevision: 0 };
+const state = {
+  selected: null,
+  staleReason: null, // why updates have stopped; empty while they arrive, and null before the first
+  past: null, // the agent's response for the past map that is shown
+  pastError: "", // why the map of the chosen time could not be loaded
+  notice: "", // how the view differs from what the URL asked for
+  routesRevision: 0,
+};
 
-const graph = new Graph(model, choose);
-const details = new Details(byId("details"), model, choose);
-const lists = new Lists(byId("list-tabs"), byId("table"), model, choose, () => showAddress());
+const graph = new Graph(model, (thing) => {
+  choose(thing);
+  // The map must stay in view, so only the title of the details is revealed.
+  if (thing && thing.section !== "lists") revealTitle();
+});
+const details = new Details(byId("details"), model, reveal);
+const lists = new Lists(byId("list-tabs"), byId("table"), model, reveal, () => showAddress());
 const ranges = new Ranges(byId("ranges"), model, choose);
-const archive = new Archive(showPast, (text) => {
-  time.say(text);
-  if (!wanted.isSelected) follow();
+const events = new EventList(reveal);
+const archive = new Archive(showPast, (error) => {
+  state.pastError = error;
+  showTime();
 });
 const routeLookup = new RouteLookup(({ routes, error = "" }) => {
   model.hostRoutes = routes;
-  if (!state.isPast) live.hostRoutes = routes;
+  if (!model.isPast) live.hostRoutes = routes;
   details.routesError = error && `The routes could not be loaded: ${error}`;
   graph.draw();
   details.show(state.selected);
 });
-const time = new Time((ms, sinceMs) => {
-  state.isPast = true;
-  archive.request(ms, sinceMs);
-}, () => {
-  showLive();
-  showEvents();
+const time = new Time(() => {
+  Object.assign(state, { pastError: "", notice: "" });
+  if (time.atMs === null) showLive();
+  else archive.request(time.atMs, time.sinceMs);
   showAddress();
-});
+  showTime();
+}, showTime);
 
 // Update everything except the map itself, at most once per frame.
 const showRest = onFrame(() => {
-  showHead();
+  showHeader(model, reveal);
+  describeMap();
   details.show(state.selected);
-  lists.update();
+  search();
   ranges.update(state.selected);
+  events.show(state.past);
   lookUpRoutes();
 });
+
+// A tab in the background gets no frames, so its title is set here.
+function showTime() {
+  showFreshness({ ...state, liveMs: live.atMs, pastMs: time.atMs, historyError: time.error });
+  const host = live.host.nickname || live.host.peer;
+  document.title = `${state.staleReason ? "(stale) " : ""}${host ? `${host} – ` : ""}weave`;
+}
 
 function lookUpRoutes() {
   const host = hostOf(model, state.selected);
   if (!host || model.pairs.is_listed) return;
-  if (state.isPast) routeLookup.request(host, model.atMs, 0);
+  if (model.isPast) routeLookup.request(host, model.atMs, 0);
   else routeLookup.request(host, null, state.routesRevision);
 }
 
@@ -76,6 +98,19 @@ function choose(thing) {
   showRest();
 }
 
+// Select an item and scroll to its details, which on a phone are below the lists and above the events.
+function reveal(thing) {
+  choose(thing);
+  details.show(state.selected);
+  byId("details").scrollIntoView({ block: "nearest" });
+  revealTitle();
+}
+
+function revealTitle() {
+  details.show(state.selected);
+  byId("details").firstElementChild.scrollIntoView({ block: "nearest" });
+}
+
 function said(thing, item) {
   if (thing.section !== "peers") return graph.titleOf(thing) || thing.key;
   const containers = model.countOf(model.containersOf.get(thing.key));
@@ -85,37 +120,43 @@ function said(thing, item) {
 
 // Keep the URL in sync, so that it can be bookmarked and shared.
 
-const wanted = { words: place.read(), isSelected: false, isPast: false };
+const wanted = { words: null, isTravelling: false }; // the words of a URL that has not been followed yet
 
 function showAddress() {
-  if (!wanted.isSelected) return; // the first picture has not come yet
+  if (wanted.words) return;
   const pairs = place.wordsOf(model, state.selected);
   if (lists.isVisible) pairs.push(...lists.words());
   if (byId("search").value.trim()) pairs.push(["find", byId("search").value.trim()]);
-  if (time.atMs !== null) pairs.push(["at", new Date(time.atMs).toISOString().replace(/\.\d+/, "")]);
-  place.write(pairs);
+  place.write([...pairs, ...place.timeWords(time)]);
 }
 
-// Once the first map has arrived, select the item that the URL refers to.
+// Go to the time in the URL. Its item may have existed only then, so `follow` waits for the map of that time.
+async function travel() {
+  wanted.words = place.read();
+  // Without an agent, the time cannot be looked up. Its return starts this again.
+  if (state.staleReason !== "" && (wanted.words.has("at") || !live.atMs)) return;
+  const [atMs, sinceMs] = ["at", "since"].map((word) => Date.parse(wanted.words.get(word)));
+  if (!Number.isFinite(atMs)) {
+    time.live();
+    return;
+  }
+  wanted.isTravelling = true;
+  state.notice = await time.travel(atMs, sinceMs);
+  wanted.isTravelling = false;
+  if (time.atMs === null) follow();
+}
+
+// Restore the rest of the view that the URL describes.
 function follow() {
   const { words } = wanted;
-  wanted.isSelected = true;
-  wanted.isPast = false;
+  if (!words || wanted.isTravelling) return;
+  wanted.words = null;
   byId("search").value = words.get("find") || "";
   if (words.get("list")) lists.openSection(words.get("list"), words.get("sort"));
   showView(words.get("list") ? "lists" : "graph");
   choose(place.thingOf(model, words));
-}
-
-async function travel() {
-  wanted.words = place.read();
-  wanted.isSelected = false;
-  const atMs = Date.parse(wanted.words.get("at") || "");
-  // The item may have existed only at the URL's time, so it is looked up in the map of that time.
-  wanted.isPast = Number.isFinite(atMs);
-  if (wanted.isPast) wanted.isPast = await time.travel(atMs);
-  else if (time.atMs !== null) time.live();
-  if (!wanted.isPast && !wanted.isSelected && live.atMs) follow();
+  if (!state.selected && place.hasSelection(words)) state.notice ||= "The item that the URL selects does not exist at this time.";
+  showTime();
 }
 
 addEventListener("hashchange", travel);
@@ -123,49 +164,60 @@ addEventListener("hashchange", travel);
 // Events from the agent.
 
 new Feed({
-  state: (name, text) => {
-    const feed = byId("feed");
-    feed.dataset.state = name;
-    feed.textContent = text;
+  stale: (reason) => {
+    const wasStale = Boolean(state.staleReason);
+    state.staleReason = reason;
+    live.isStale = Boolean(reason);
+    if (reason) Object.assign(live, { rates: {}, quality: {} });
+    if (wanted.words && !reason) travel();
+    else if (wasStale && !reason) recover();
+    if (time.atMs === null && live.atMs && !wanted.words) showLive();
+    showTime();
   },
-  whole: (told) => {
+  picture: (told) => {
+    const gap = { at_ms: told.at_ms, text: `this page had no updates since ${timeOfDay(live.atMs)}, so events may be missing` };
+    events.add(live.isStale && live.atMs ? [...told.news, { ...gap, at_ms: Math.max(told.at_ms, live.atMs) }] : told.news);
     live.load(told.picture, told.at_ms);
     state.routesRevision += 1;
-    state.events = [...told.news];
-    showEvents();
-    if (!state.isPast) showLive();
+    showUpdate();
   },
   change: (told) => {
+    events.add(told.news);
     live.patch(told.changes, told.at_ms);
     if (told.changes.links || told.changes.peers) state.routesRevision += 1;
-    state.events.push(...told.news);
-    state.events.splice(0, Math.max(0, state.events.length - EVENTS_MAX));
-    if (told.news.length) showEvents();
-    if (!state.isPast) showLive();
+    showUpdate();
   },
-  rates: (rates) => {
-    live.rates = rates;
-    if (state.isPast) return;
-    model.rates = rates;
-    graph.draw();
-    details.show(state.selected);
-    lists.update();
-  },
-  quality: (quality) => {
-    if (JSON.stringify(quality) === JSON.stringify(live.quality)) return;
-    live.quality = quality;
-    if (state.isPast) return;
-    model.quality = quality;
-    details.show(state.selected);
-    lists.update();
-  },
+  rates: (rates) => showFigures({ rates }),
+  quality: (quality) => showFigures({ quality }),
+  heartbeat: ({ at_ms: atMs, is_overdue: isOverdue }) => isOverdue || showFigures({ atMs }),
 });
 
+// Repeat the requests that may have failed while the agent was down.
+function recover() {
+  state.routesRevision += 1;
+  time.renew();
+  if (time.atMs !== null) archive.request(time.atMs, time.sinceMs);
+}
+
+function showUpdate() {
+  if (time.atMs === null && !wanted.words) showLive();
+}
+
+// Update the rates, the link quality or the time, none of which changes the layout.
+function showFigures(figures) {
+  Object.assign(live, figures);
+  if (time.atMs !== null || wanted.words) return;
+  Object.assign(model, figures);
+  if (figures.rates) graph.draw();
+  details.show(state.selected);
+  lists.update();
+}
+
 function showLive() {
-  state.isPast = false;
+  state.past = null;
   Object.assign(model, live);
   graph.update();
-  if (!wanted.isSelected && !wanted.isPast) follow();
+  follow();
   followContainer();
   showRest();
 }
@@ -177,109 +229,28 @@ function followContainer() {
   if (successor) choose(successor);
 }
 
-function showPast(found) {
+function showPast(past) {
   if (time.atMs === null) return;
-  model.load(found.picture, found.at_ms);
-  model.rates = {};
-  model.quality = {};
-  state.then = found;
+  Object.assign(state, { past, pastError: "" });
+  Object.assign(model, { isPast: true, isStale: false, rates: {}, quality: {} });
+  model.load(past.picture, past.at_ms);
   graph.update();
-  if (!wanted.isSelected) follow();
+  follow();
+  followContainer();
   showAddress();
   showRest();
-  showEvents();
-  const notes = [`${clock(found.at_ms)} UTC`];
-  if (found.is_stepped) notes.push("(the clock was set back later)");
-  if (found.gap) notes.push(`(${found.gap})`);
-  time.say(notes.join(" "));
+  showTime();
 }
 
-// Secondary views.
-
-function showHead() {
-  const { host } = model;
-  const label = host.nickname || host.peer || "";
-  byId("host").textContent = label;
-  document.title = label ? `${label} – weave` : "weave";
-  const links = new Map(Object.keys(TRANSPORTS).map((name) => [name, 0]));
-  for (const link of model.section("links").values()) links.set(transportOf(link), links.get(transportOf(link)) + 1);
-  const established = [...model.section("links").values()].filter((link) => link.state === "established");
-  const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me && !peer.is_revoked).length;
+function describeMap() {
+  const hosts = model.section("peers").size;
   const containers = model.countOf(model.section("containers").keys());
-  const chips = [
-    element("li", {}, element("b", {}, String(model.section("peers").size)), model.section("peers").size === 1 ? " host" : " hosts"),
-    host.is_locked ? element("li", { title: "New hosts need an invitation" }, "locked") : null,
-    lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " unreachable") : null,
-    element("li", {}, element("b", {}, String(containers)), containers === 1 ? " container" : " containers"),
-    ...pairCounts(model.pairs).map(([number, words]) => element("li", {}, element("b", {}, number), words)),
-    ...[...links].filter(([, number]) => number).map(([name, number]) =>
-      element("li", { title: TRANSPORTS[name].about }, swatch(name), " ", element("b", {}, String(number)), ` ${TRANSPORTS[name].title}`),
-    ),
-    ...["encrypted", "unencrypted"].map((word) => {
-      const number = established.filter((link) => encryptionOf(link) === word).length;
-      return number ? element("li", { title: `Links that are ${word}` }, element("b", {}, number === established.length ? "all" : String(number)), ` ${word}`) : null;
-    }),
-  ];
-  refill(byId("counts"), chips);
-  showHealth();
-  byId("empty").hidden = model.section("peers").size > 1;
-  byId("empty").textContent = model.section("peers").size === 1 ? "This host has no peers yet. Run 'weave connect HOST' to add one." : "";
+  byId("empty").hidden = hosts !== 1 || model.isPast;
   graph.canvas.setAttribute(
     "aria-label",
-    `Topology map: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(containers, "container", "containers")}`,
+    `Topology map: ${count(hosts, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(containers, "container", "containers")}`,
   );
 }
-
-// What the badge shows and selects: the projects that are down, or else the worst problem; null if all is well.
-function worstOf() {
-  const down = [...model.section("outages").keys()].sort();
-  if (down.length) {
-    // The overview lists several.
-    const thing = down.length === 1 ? { section: "namespaces", key: down[0] } : null;
-    const unrelated = model.problems.filter(([, { projects }]) => !projects.some((name) => model.section("outages").has(name)));
-    return { level: "error", text: outageHeadline(down), thing, others: unrelated.length };
-  }
-  if (!model.problems.length) return null;
-  const [key, problem] = model.problems[0];
-  return { level: problem.level, text: headline(problem), thing: { section: "problems", key }, others: model.problems.length - 1 };
-}
-
-// The badge is a live region, so it is replaced only when it changes.
-function showHealth() {
-  const worst = worstOf();
-  const health = JSON.stringify(worst ?? model.host.in_sync);
-  if (health === state.health) return;
-  state.health = health;
-  if (!worst) {
-    refill(byId("health"), model.host.in_sync ? badge("healthy", "good") : badge("catching up", "neutral"));
-    return;
-  }
-  const onclick = () => {
-    choose(worst.thing);
-    byId("details").scrollIntoView({ block: "nearest" });
-  };
-  const properties = { type: "button", class: `badge ${worst.level}`, title: "Show the advice", data: { key: "health" }, onclick };
-  refill(byId("health"), element("button", properties, element("span", {}, worst.text), worst.others ? element("b", {}, `+${worst.others}`) : null));
-}
-
-const showEvents = onFrame(() => {
-  const shown = state.isPast && state.then ? state.then.news : state.events.slice(-EVENTS_MAX).reverse();
-  byId("events-title").textContent =
-    state.isPast && state.then ? `Events from ${timeOfDay(state.then.since_ms)} to ${timeOfDay(state.then.at_ms)}` : "Events";
-  refill(
-    byId("events"),
-    shown.length
-      ? shown.map((line) =>
-          element(
-            "li",
-            { class: line.section },
-            element("time", { datetime: new Date(line.at_ms).toISOString(), title: `${clock(line.at_ms)} UTC` }, timeOfDay(line.at_ms)),
-            element("button", { type: "button", class: "link", onclick: () => choose({ section: line.section === "outages" ? "namespaces" : line.section, key: line.key }) }, line.text),
-          ),
-        )
-      : element("li", { class: "hint" }, state.isPast ? "No events in this period." : "No events since you opened this page."),
-  );
-});
 
 // User input.
 
@@ -303,14 +274,18 @@ for (const [name, other] of [["graph", "lists"], ["lists", "graph"]]) {
     byId(`${other}-tab`).focus();
   });
 }
-document.querySelector(".skip").addEventListener("click", () => showView("lists"));
+document.querySelector(".skip").addEventListener("click", (event) => {
+  // Following the link would replace the view in the URL.
+  event.preventDefault();
+  showView("lists");
+  byId("list-tabs").querySelector("[aria-selected=true]").focus();
+});
 
 function search() {
   const text = byId("search").value;
   graph.found = model.find(text);
-  state.matches = [...graph.found];
   // A list shows its own row count.
-  byId("found").textContent = text.trim() && !lists.isVisible ? `${state.matches.length} found` : "";
+  byId("found").textContent = text.trim() && !lists.isVisible ? `${graph.found.size} found` : "";
   lists.find(text);
   graph.draw();
 }
@@ -320,10 +295,10 @@ byId("search").addEventListener("input", () => {
   showAddress();
 });
 byId("search").addEventListener("keydown", (event) => {
-  if (event.key !== "Enter" || !state.matches.length) return;
+  if (event.key !== "Enter" || !graph.found.size) return;
   event.preventDefault();
-  const next = state.matches.shift();
-  state.matches.push(next);
+  const matches = [...graph.found];
+  const next = matches[(matches.indexOf(`${state.selected?.section} ${state.selected?.key}`) + 1) % matches.length];
   const [section] = next.split(" ", 1);
   choose({ section, key: next.slice(section.length + 1) });
 });
@@ -370,7 +345,8 @@ byId("theme").addEventListener("click", () => {
 });
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => showTheme(document.documentElement.dataset.theme));
 showTheme(THEMES.includes(kept("theme")) ? kept("theme") : "system");
-if (wanted.words.get("at")) travel();
 
 showLegend(byId("legend"));
-showEvents();
+keepFocusVisible();
+events.show(null);
+travel();

@@ -12,6 +12,8 @@ export class Model {
     this.quality = {};
     this.hostRoutes = {}; // the relayed routes of the selected host, if the map does not list them
     this.atMs = 0;
+    this.isPast = false; // the map is from the history
+    this.isStale = false; // the map was live, but its updates have stopped
     this.index();
   }
 
@@ -42,6 +44,10 @@ export class Model {
 
   section(name) {
     return this.sections.get(name) || new Map();
+  }
+
+  get isCurrent() {
+    return !this.isPast && !this.isStale;
   }
 
   get host() {
@@ -92,6 +98,8 @@ export class Model {
       const problem = this.section("outages").get(item.project)?.cause;
       Object.assign(this.section("namespaces").get(item.project), { problem, isStopped: item.is_stopped });
     }
+    const stopped = [...this.section("projects").values()].filter((item) => item.is_stopped && item.failure);
+    this.stoppedProjects = [...new Set(stopped.map((item) => item.project))].sort(inOrder);
     this.served = new Map(); // container → `8080/tcp web`
     for (const { name, protocol, endpoints } of this.section("services").values()) {
       for (const { address, port } of endpoints) {
@@ -115,7 +123,8 @@ export class Model {
 
   label(peer) {
     const item = this.section("peers").get(peer) || this.section("departed").get(peer);
-    return (item && item.nickname) || peer;
+    // The history begins before this host has published its nickname.
+    return item?.nickname || (peer === this.host.peer && this.host.nickname) || peer;
   }
 
   namesOfContainer(item) {
@@ -155,7 +164,7 @@ export class Model {
     return relays ? [from, ...relays, to] : null;
   }
 
-  // The IDs of the hosts, containers and services that match all words of a search.
+  // The IDs of the hosts, containers, services and policies that match all words of a search.
   find(text) {
     const wanted = text.toLowerCase().split(/\s+/).filter(Boolean);
     const found = new Set();
@@ -164,12 +173,17 @@ export class Model {
       const all = values.join("\n").toLowerCase();
       return wanted.every((word) => all.includes(word));
     };
-    for (const [key, item] of this.section("peers")) if (has(key, item.nickname)) found.add(`peers ${key}`);
+    for (const [key, item] of this.section("peers")) {
+      const own = (this.exposedOf.get(key) || []).flatMap((id) => this.section("exposed").get(id).addresses);
+      if (has(key, item.nickname, item.address, ...own)) found.add(`peers ${key}`);
+    }
     for (const [key, item] of this.section("containers")) {
       const names = this.namesOfContainer(item).map((entry) => entry.name);
       if (has(called(item), item.namespace, item.workload, item.state, item.mac, ...item.holders, ...item.networks, ...item.addresses, ...names)) found.add(`containers ${key}`);
     }
-    for (const [key, item] of this.section("services")) if (has(item.name)) found.add(`services ${key}`);
+    for (const section of ["services", "policies"]) {
+      for (const [key, item] of this.section(section)) if (has(item.name)) found.add(`${section} ${key}`);
+    }
     return found;
   }
 }

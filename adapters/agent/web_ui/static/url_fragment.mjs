@@ -1,5 +1,5 @@
 // Encodes the selection and the time in the URL fragment, so that a link reproduces the view:
-// `#container=web&host=ann&at=2026-12-23T18:30:00Z`. The fragment is never sent to the server.
+// `#container=web&host=ann&at=2026-12-23T18:30:00.250Z`. The fragment is never sent to the server.
 
 import { called } from "./format.mjs";
 import { linkKey } from "./model.mjs";
@@ -9,10 +9,12 @@ const SECTIONS = { peers: "host", containers: "container", links: "link", relaye
 
 // The selection as key-value pairs. Names are preferred; IDs are used only where a name is ambiguous.
 export function wordsOf(model, thing) {
+  // The panel also describes a problem that is resolved, and a host that has departed.
+  if (thing?.section === "problems") return problemWords(thing.key);
+  if (thing?.section === "peers") return [["host", hostWord(model, thing.key)]];
   const item = thing && model.section(thing.section).get(thing.key);
   if (!item || !(thing.section in SECTIONS)) return [];
   const word = SECTIONS[thing.section];
-  if (thing.section === "peers") return [[word, hostWord(model, thing.key)]];
   if (BETWEEN_HOSTS.includes(thing.section)) return [[word, hostWord(model, item.one)], ["to", hostWord(model, item.two)]];
   if (thing.section !== "containers") return [[word, thing.key]];
   const isAlone = model.containersOf.get(item.peer).filter((key) => called(model.section("containers").get(key)) === called(item)).length === 1;
@@ -21,6 +23,7 @@ export function wordsOf(model, thing) {
 
 // The item that a URL refers to; null if there is none.
 export function thingOf(model, words) {
+  if (words.has("problem")) return { section: "problems", key: [words.get("problem"), words.get("subject") ?? "", words.get("number") ?? 1].join("\t") };
   const host = words.get("host") ? hostOf(model, words.get("host")) : null;
   if (words.has("container")) {
     const wanted = words.get("container");
@@ -39,14 +42,38 @@ export function thingOf(model, words) {
   return host && { section: "peers", key: host };
 }
 
-function hostWord(model, peer) {
-  const name = model.label(peer);
-  return [...model.section("peers").keys()].filter((key) => model.label(key) === name).length === 1 ? name : peer;
+// Whether a URL selects anything.
+export function hasSelection(words) {
+  return Object.values(SECTIONS).some((word) => words.has(word));
 }
 
+// The time as key-value pairs, with the start of the period whose events are listed. A state may last only milliseconds.
+export function timeWords({ atMs, sinceMs }) {
+  return atMs === null ? [] : [["at", new Date(atMs).toISOString()], ["since", new Date(sinceMs).toISOString()]];
+}
+
+// A link to another view of the time that is shown.
+export function linkTo(words) {
+  const time = [...read()].filter(([word]) => word === "at" || word === "since");
+  return `#${new URLSearchParams([...Object.entries(words), ...time])}`;
+}
+
+function problemWords(key) {
+  const [kind, ...rest] = key.split("\t");
+  const [subject, number] = [rest.slice(0, -1).join("\t"), rest.at(-1)];
+  return [["problem", kind], ...(subject ? [["subject", subject]] : []), ...(number === "1" ? [] : [["number", number]])];
+}
+
+function hostWord(model, peer) {
+  const name = model.label(peer);
+  const namesakes = [...model.section("peers").keys()].filter((key) => model.label(key) === name);
+  return namesakes.length === 1 && namesakes[0] === peer ? name : peer;
+}
+
+// A host of the network comes before one that has departed.
 function hostOf(model, word) {
-  if (model.section("peers").has(word)) return word;
-  return [...model.section("peers").keys()].find((key) => model.label(key) === word) || null;
+  const hosts = [...model.section("peers").keys(), ...model.section("departed").keys()];
+  return hosts.find((key) => key === word) ?? hosts.find((key) => model.label(key) === word) ?? null;
 }
 
 export function read() {

@@ -7,11 +7,24 @@ import queue
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from xml.etree import ElementTree
 
-from tests.support.browser import TIMEOUT_S, Browser
-from tests.unit.adapters.agent.web_ui.sample_network import Sample, serve
+import pytest
 
+from adapters.agent.web_ui.routes import WebUiRoutes
+from core.views.topology_map.snapshot import Picture
+from tests.support import browser as browsers
+from tests.support.browser import TIMEOUT_S, Browser
+from tests.unit.adapters.agent.web_ui.sample_network import Sample, routes_for, serve
+
+IN_BROWSER = [
+    pytest.mark.system,
+    pytest.mark.skipif(
+        browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
+    ),
+]
+DESKTOP, PHONE = 1440, 390
 SVG = "{http://www.w3.org/2000/svg}"
 EXPORT_SCRIPT = """
 (async () => {
@@ -25,16 +38,30 @@ EXPORT_SCRIPT = """
 """
 
 
+@dataclass(frozen=True)
+class Playback(Sample):
+    """Serves the latest of the maps that a test appends."""
+
+    pictures: list[Picture] = field(default_factory=list)
+
+    def revision(self) -> object:
+        return len(self.pictures)
+
+    def picture(self) -> Picture:
+        return self.pictures[-1]
+
+
 @contextmanager
-def served(source: Sample) -> Iterator[str]:
+def served(source: Sample | WebUiRoutes, port: int = 0) -> Iterator[str]:
     """Serve the web UI from a thread, and yield its URL."""
+    routes = routes_for(source) if isinstance(source, Sample) else source
     ports, has_ended = queue.Queue[int](), threading.Event()
 
     async def until_the_end(port: int) -> None:
         ports.put(port)
         await asyncio.to_thread(has_ended.wait)
 
-    server = threading.Thread(target=asyncio.run, args=(serve(0, source, until_the_end),))
+    server = threading.Thread(target=asyncio.run, args=(serve(port, routes, until_the_end),))
     server.start()
     try:
         yield f"http://127.0.0.1:{ports.get(timeout=TIMEOUT_S)}/"
@@ -74,6 +101,19 @@ def column(page: Browser, number: int) -> list[str]:
     """Return the texts of a column of the list that is shown."""
     rows = f"[...document.querySelectorAll('#table tbody tr')].map((row) => row.children[{number}].innerText)"
     return list(page.evaluate(rows))
+
+
+def text_of(page: Browser, element: str) -> str:
+    return " ".join(page.evaluate(f"document.getElementById({element!r}).innerText").split())
+
+
+def is_visible(page: Browser, expression: str) -> bool:
+    """Return whether the top and the bottom of an element are on the screen, and nothing covers them."""
+    script = """((element) => {
+        const { left, top, bottom } = element.getBoundingClientRect();
+        return [top + 2, bottom - 2].every((y) => element.contains(document.elementFromPoint(left + 4, y)));
+    })"""
+    return bool(page.evaluate(f"{script}({expression})"))
 
 
 def await_text(page: Browser, element: str, text: str) -> None:

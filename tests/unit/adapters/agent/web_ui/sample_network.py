@@ -207,7 +207,7 @@ def _exposed() -> Item:
         "ports": [],
         "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "", "project": "",
         "holders": ["weave:expose"], "networks": ["shop_default", "weave"], "state": "ready",
-        "address_networks": ["weave", "shop_default"],
+        "address_networks": ["weave", "shop_default"], "exposed": ["10.32.99.1/12", "10.61.0.17/22"],
     }  # fmt: skip
 
 
@@ -323,12 +323,16 @@ class SampleHistory(TopologyHistory):
         return json.dumps({"begin_ms": now_ms - HISTORY_MS, "end_ms": now_ms, "columns": counts, "gaps": []})
 
 
-async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
+def routes_for(network: Sample, history: TopologyHistory | None = None) -> WebUiRoutes:
+    """Return the web UI of a network, by default with a synthetic history."""
+    return WebUiRoutes(EventStream(network), history or SampleHistory(network))
+
+
+async def serve(port: int, page: WebUiRoutes, is_served: Callable[[int], Awaitable[None]]) -> None:
     """Serve a network on a loopback port (0 for any); call `is_served` with the port, and stop when it returns."""
-    page = WebUiRoutes(EventStream(network), SampleHistory(network))
     app = web.Application()
     for method, path, handler, _ in page.routes():
-        app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
+        app.add_routes([web.route(method, path, guarded(handler, "127.0.0.1"))])
     runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=0.1)
     await runner.setup()
     try:
@@ -345,4 +349,5 @@ async def _forever(port: int) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(serve(int(sys.argv[1]), Sample(int(sys.argv[2]), int(sys.argv[3]), *sys.argv[4:]), _forever))
+    chosen = Sample(int(sys.argv[2]), int(sys.argv[3]), *sys.argv[4:])
+    asyncio.run(serve(int(sys.argv[1]), routes_for(chosen), _forever))

@@ -64,9 +64,8 @@ async def join_client(hub: EventStream) -> Client:
 
 
 async def next_event(client: Client) -> tuple[str, dict[str, object]]:
-    text = (await asyncio.wait_for(client.take(), 5)).decode()
-    name, data = text.removesuffix("\n\n").split("\n")
-    return name.removeprefix("event: "), json.loads(data.removeprefix("data: "))
+    message = json.loads(await asyncio.wait_for(client.take(), 5))
+    return message["event"], message["data"]
 
 
 def test_client_receives_a_snapshot_and_then_diffs() -> None:
@@ -120,6 +119,23 @@ def test_slow_client_is_resynced_with_a_snapshot_and_others_miss_no_diffs() -> N
         topology.add("last")
         await hub.refresh()
         assert (await next_event(slow))[1]["seq"] == snapshot["seq"] + 1  # type: ignore[operator]
+
+    run(test)
+
+
+def test_heartbeat_reports_a_map_whose_update_is_overdue_but_not_one_that_waits_for_its_budget() -> None:
+    async def test(topology: FakeTopology, hub: EventStream) -> None:
+        def is_overdue() -> object:
+            return json.loads(hub.heartbeat())["data"]["is_overdue"]
+
+        topology.cost_s = 100 * SHARE_MAX
+        await hub.refresh()
+        topology.now_s += 100 + hubs.OVERDUE_S - 1
+        assert not is_overdue()
+        topology.now_s += 2
+        assert is_overdue()
+        await hub.refresh()
+        assert not is_overdue()
 
     run(test)
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import socket
 from collections.abc import Awaitable, Callable, Mapping
+from typing import Any
 
 import pytest
-from aiohttp import ClientPayloadError, ClientSession, ClientTimeout, web
+from aiohttp import ClientSession, ClientTimeout, ClientWebSocketResponse, WSMsgType, WSServerHandshakeError, web
 
 from adapters.agent.http.cross_site import HEADERS, guarded
 from adapters.agent.web_ui import routes as paths
@@ -18,6 +18,7 @@ from adapters.agent.web_ui.routes import WebUiRoutes
 from core.config import Config
 from core.types import PeerName
 from core.views.topology_map.snapshot import Section
+from tests.support.web_ui import LIVE_REQUEST
 
 Test = Callable[[ClientSession, "FakeTopology", WebUiRoutes], Awaitable[None]]
 
@@ -54,7 +55,7 @@ def run(test: Test) -> None:
         page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None))
         app = web.Application()
         for method, path, handler, _ in page.routes():
-            app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
+            app.add_routes([web.route(method, path, guarded(handler, "127.0.0.1"))])
         runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=0.1)
         await runner.setup()
         site = web.TCPSite(runner, "127.0.0.1", 0)
@@ -68,6 +69,19 @@ def run(test: Test) -> None:
             await runner.cleanup()
 
     asyncio.run(body())
+
+
+async def next_event(stream: ClientWebSocketResponse, name: str) -> Any:  # Any: JSON.
+    """Return the data of the next event, which must have that name. Only heartbeats may come before it."""
+    while (message := await stream.receive_json(timeout=20))["event"] != name:
+        assert message["event"] == "heartbeat"
+    return message["data"]
+
+
+async def until_no_clients(page: WebUiRoutes) -> None:
+    async with asyncio.timeout(20):
+        while page.looking:
+            await asyncio.sleep(0.02)
 
 
 def test_static_files_are_served_with_security_headers_and_etags() -> None:
@@ -106,17 +120,10 @@ def test_foreign_host_or_origin_header_returns_403(path: str) -> None:
 
 def test_event_stream_sends_a_snapshot_and_then_diffs() -> None:
     async def test(session: ClientSession, topology: FakeTopology, _page: WebUiRoutes) -> None:
-        async with session.get("/picture/live") as stream:
-            assert stream.content_type == "text/event-stream"
-            assert stream.headers["Content-Security-Policy"] == HEADERS["Content-Security-Policy"]
-            assert await stream.content.readline() == b"event: picture\n"
-            snapshot = json.loads((await stream.content.readline()).removeprefix(b"data: "))
-            assert list(snapshot["picture"]["things"]) == ["0"]
-            assert await stream.content.readline() == b"\n"
+        async with session.ws_connect("/picture/live") as stream:
+            assert list((await next_event(stream, "picture"))["picture"]["things"]) == ["0"]
             topology.count = 2
-            assert await stream.content.readline() == b"event: change\n"
-            change = json.loads((await stream.content.readline()).removeprefix(b"data: "))
-            assert list(change["changes"]["things"]["put"]) == ["1"]
+            assert list((await next_event(stream, "change"))["changes"]["things"]["put"]) == ["1"]
         async with session.get("/picture") as response:
             assert len((await response.json())["things"]) == 2
 
@@ -127,11 +134,40 @@ def test_idle_event_stream_sends_heartbeats(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
 
     async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
-        async with session.get("/picture/live") as stream:
-            lines = [await stream.content.readline() for _ in range(4)]
-            assert lines[3] == b": still here\n"
+        async with session.ws_connect("/picture/live") as stream:
+            names = [(await stream.receive_json())["event"] for _ in range(4)]
+            assert names == ["picture", "heartbeat", "heartbeat", "heartbeat"]
 
     run(test)
+
+
+def test_websocket_from_another_origin_is_refused() -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, page: WebUiRoutes) -> None:
+        with pytest.raises(WSServerHandshakeError, match="403"):
+            await session.ws_connect("/picture/live", origin="http://evil.example")
+        assert page.looking == 0
+
+    run(test)
+
+
+def test_request_that_is_no_websocket_gets_an_explanation() -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.get("/picture/live") as response:
+            assert (response.status, "a reverse proxy must forward it" in await response.text()) == (400, True)
+
+    run(test)
+
+
+@pytest.mark.parametrize("size", [1, paths.RECEIVED_SIZE_MAX + 1])
+def test_client_that_sends_a_message_is_disconnected(size: int, caplog: pytest.LogCaptureFixture) -> None:
+    async def test(session: ClientSession, _topology: FakeTopology, page: WebUiRoutes) -> None:
+        async with session.ws_connect("/picture/live") as stream:
+            await next_event(stream, "picture")
+            await stream.send_str("x" * size)
+            await until_no_clients(page)
+
+    run(test)
+    assert not caplog.records
 
 
 def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,21 +175,23 @@ def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPat
 
     async def test(session: ClientSession, topology: FakeTopology, page: WebUiRoutes) -> None:
         topology.count = 20_000  # 18 MB, more than all buffers between the server and the client hold
-        async with session.get("/picture/live"):
-            deadline = asyncio.get_running_loop().time() + 10
-            while page.looking:
-                assert asyncio.get_running_loop().time() < deadline
-                await asyncio.sleep(0.05)
+        async with session.head("/picture/live") as response:
+            address = ("127.0.0.1", response.url.port)
+        with socket.create_connection(address) as client:
+            client.sendall(LIVE_REQUEST)
+            while not page.looking:
+                await asyncio.sleep(0.001)
+            await until_no_clients(page)
 
     run(test)
 
 
 def test_client_that_leaves_before_the_response_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
-        async with session.get("/picture/live") as response:
+        async with session.head("/picture/live") as response:
             for _ in range(8):
                 with socket.create_connection(("127.0.0.1", response.url.port)) as client:
-                    client.sendall(b"GET /picture/live HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                    client.sendall(LIVE_REQUEST)
                 await asyncio.sleep(0.01)
 
     run(test)
@@ -162,11 +200,12 @@ def test_client_that_leaves_before_the_response_is_not_logged(caplog: pytest.Log
 
 def test_event_streams_are_closed_on_shutdown() -> None:
     async def test(session: ClientSession, _topology: FakeTopology, page: WebUiRoutes) -> None:
-        async with session.get("/picture/live") as stream:
-            await stream.content.readline()
+        async with session.ws_connect("/picture/live") as stream:
+            await next_event(stream, "picture")
             await page.close()
-            with pytest.raises(ClientPayloadError):
-                await stream.content.read()
+            async with asyncio.timeout(20):
+                while (await stream.receive()).type is WSMsgType.TEXT:
+                    pass
             assert page.looking == 0
 
     run(test)

@@ -18,10 +18,12 @@ from core.views.status import Status
 from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Picture, Section
-from tests.support import browser as browsers
 from tests.support.browser import Browser
 from tests.unit.adapters.agent.web_ui.pages import (
+    DESKTOP,
     EXPORT_SCRIPT,
+    IN_BROWSER,
+    PHONE,
     SVG,
     await_text,
     column,
@@ -34,13 +36,7 @@ from tests.unit.adapters.agent.web_ui.pages import (
 from tests.unit.adapters.agent.web_ui.sample_network import Sample
 from tests.unit.core.views.linked_hosts import LinkedHosts, star
 
-pytestmark = [
-    pytest.mark.system,
-    pytest.mark.skipif(
-        browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
-    ),
-]
-DESKTOP, PHONE = 1440, 390
+pytestmark = IN_BROWSER
 LOSSY = LinkQuality(20_000, 0.19, is_loss_lasting=True)
 
 
@@ -63,17 +59,10 @@ class Agent(Sample):
         return {}
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with Browser() as opened:
-        opened.reduce_motion()
-        yield opened
-
-
 @pytest.fixture(params=[DESKTOP, PHONE])
-def page(browser: Browser, request: pytest.FixtureRequest) -> Browser:
-    browser.device(request.param, 844, is_phone=request.param == PHONE)
-    return browser
+def page(tab: Browser, request: pytest.FixtureRequest) -> Browser:
+    tab.device(request.param, 844, is_phone=request.param == PHONE)
+    return tab
 
 
 @contextmanager

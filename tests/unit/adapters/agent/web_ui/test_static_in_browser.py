@@ -9,8 +9,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.request import urlopen
@@ -19,11 +18,12 @@ from xml.etree import ElementTree
 import pytest
 
 from core.views.topology_map.snapshot import Picture
-from tests.support import browser as browsers
 from tests.support.browser import Browser
 from tests.unit.adapters.agent.web_ui.pages import (
     EXPORT_SCRIPT,
+    IN_BROWSER,
     SVG,
+    Playback,
     await_text,
     column,
     details,
@@ -32,15 +32,10 @@ from tests.unit.adapters.agent.web_ui.pages import (
     show,
     texts_of,
 )
-from tests.unit.adapters.agent.web_ui.sample_network import Sample
+from tests.unit.core.views.projects.placed_shop import SIGTERM
 from tests.unit.core.views.topology_map.mapped_shop import MappedShop
 
-pytestmark = [
-    pytest.mark.system,
-    pytest.mark.skipif(
-        browsers.find() is None, reason="NOT TESTED: the page needs a browser; './setup.sh VENV test' installs chromium"
-    ),
-]
+pytestmark = IN_BROWSER
 ROOT = Path(__file__).parents[5]
 EVIL = "<img src=x onerror=alert(1)>&amp;"
 
@@ -57,11 +52,9 @@ def url() -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def browser(url: str) -> Iterator[Browser]:
-    with Browser() as opened:
-        opened.device(1440, 900)
-        opened.reduce_motion()
-        yield show(opened, url)
+def browser(chromium: Browser, url: str) -> Browser:
+    chromium.device(1440, 900)
+    return show(chromium, url)
 
 
 @pytest.fixture
@@ -255,19 +248,6 @@ def test_hosts_lead_with_their_address_and_last_contact(page: Browser) -> None:
     assert column(page, 1) + column(page, 3) == ["198.18.0.18", "before 2026-12-23 04:26:40 UTC"]
 
 
-@dataclass(frozen=True)
-class Playback(Sample):
-    """Serves the latest of the maps that a test appends."""
-
-    pictures: list[Picture] = field(default_factory=list)
-
-    def revision(self) -> object:
-        return len(self.pictures)
-
-    def picture(self) -> Picture:
-        return self.pictures[-1]
-
-
 @pytest.fixture
 def shop() -> MappedShop:
     return MappedShop()
@@ -315,7 +295,52 @@ def test_missing_service_is_on_its_card_and_the_badge_leads_to_the_cause(
     assert "shop-db" in red_texts(browser)
     browser.evaluate("document.querySelector('#health button.error').click()")
     await_text(browser, "details", "Cause it lacks db on home")
+    await_text(browser, "details", "Advice on home, run weave compose-up home=db vps=web")
     assert column(navigate(browser, "list=containers"), 3) == ["missing", "ready"]
+
+
+def test_cause_without_a_remedy_names_the_command_that_lists_the_containers(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
+    for container in (shop.db, shop.web):
+        shop.remove(container)
+    shop.stop(shop.run(shop.home, "blog-db-1", exit_code=0, stop_signal=SIGTERM))
+    shop.run(shop.vps, "blog-web-1")
+    pictures.append(shop.picture())
+    await_text(browser, "health", "blog is down")
+    await_text(navigate(browser, "namespace=blog"), "details", "Advice on home, see docker compose -p blog ps --all")
+
+
+@pytest.mark.parametrize(
+    "departure",
+    [
+        (MappedShop.reset_home, "left", "home has left the network with 'weave reset'"),
+        (MappedShop.remove_home, "removed", "home was removed from the network"),
+    ],
+)
+def test_departed_host_keeps_its_name_and_is_not_called_unreachable(
+    browser: Browser, shop: MappedShop, pictures: list[Picture], departure: tuple[Callable[..., None], str, str]
+) -> None:
+    depart, state, sentence = departure
+    shop.export_at_home()
+    navigate(browser, "host=home")
+    depart(shop)
+    pictures.append(shop.picture())
+    await_text(browser, "details", f"HOST home {state} {sentence}")
+    await_text(browser, "events", sentence)
+    await_text(show(browser, browser.evaluate("location.href")), "details", sentence)
+    await_text(navigate(browser, "service=door"), "details", f"Hosts home {state} Targets")
+
+
+def test_export_names_a_host_that_has_left_although_it_still_has_a_route(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
+    shop.export_at_home()
+    shop.reset_home()
+    picture = shop.picture()
+    pictures.append({**picture, "services": {"door": {**picture["services"]["door"], "lost_hosts": ()}}})
+    await_text(browser, "events", "service door")
+    await_text(navigate(browser, "service=door"), "details", "Hosts home left Targets")
 
 
 def test_lost_host_marks_its_project_and_its_export(
@@ -330,11 +355,15 @@ def test_lost_host_marks_its_project_and_its_export(
     assert command == "weave service export door 8080/tcp --to web:80 --network shop_default --masquerade"
 
 
-def test_stopped_project_is_no_failure(browser: Browser, shop: MappedShop, pictures: list[Picture]) -> None:
+def test_stopped_project_is_named_by_the_badge_but_is_no_failure(
+    browser: Browser, shop: MappedShop, pictures: list[Picture]
+) -> None:
     shop.stop(shop.db)
     shop.stop(shop.web)
     pictures.append(shop.picture())
     await_text(browser, "counts", "0 containers")
-    await_text(browser, "health", "healthy")
+    await_text(browser, "health", "shop is stopped")
+    await_text(browser, "details", "Projects that are down stopped shop")
+    assert not browser.evaluate("document.querySelector('#health .error, #health .good')")
     assert "shop (stopped)" in texts_of(browser)
     assert not red_texts(browser)

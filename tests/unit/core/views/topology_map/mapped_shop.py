@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from core.events import ServiceSet
-from core.types import Instant
-from core.views.topology_map.build_snapshot import draw
+from core.events import CommandReceived, Leave, RemovePeers, ServiceSet
+from core.types import Instant, RequestId
 from core.views.topology_map.snapshot import Picture
+from core.views.topology_map.whole_map import map_of
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
 
@@ -20,6 +20,17 @@ class MappedShop(PlacedShop):
     def crash_db(self) -> None:
         self.db.stop(exit_code=3)
 
+    def reset_home(self) -> None:
+        self.remove(self.db)
+        self.wait()
+        self.home.happens(CommandReceived(RequestId(10_000), Leave()))
+        self.wait(5)
+        self.disconnect()
+
+    def remove_home(self) -> None:
+        self.disconnect()
+        self.vps.command(RemovePeers(("home",)))
+
     def picture(self) -> Picture:
         self.wait()
-        return draw(self.vps.replica.describe(Instant(0, 0)), self.vps.replica.facts)
+        return map_of(self.vps.replica.snapshot(Instant(0, 0)))
