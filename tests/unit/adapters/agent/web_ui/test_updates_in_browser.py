@@ -184,9 +184,11 @@ def test_one_browser_has_all_sessions_and_a_further_tab_explains_the_limit(
         monkeypatch.setattr(module, "CLIENTS_MAX", limit)
     routes = routes_for(Sample(2, 2))
     with served(routes) as url:
-        others = [tab.open_other_tab(url) for _ in range(limit)]
+        others: list[str] = []
         try:
-            eventually(lambda: routes.looking == limit, timeout_s=TIMEOUT_S)
+            for _ in range(limit):
+                others.append(tab.open_other_tab(url))
+                eventually(lambda: routes.looking == len(others), timeout_s=TIMEOUT_S)
             tab.open(url)
             await_text(tab, "banner", f"The agent already serves {limit} web UI sessions")
             tab.close_other_tab(others.pop())
