@@ -15,7 +15,7 @@ places:
     the addresses and ports that represent all others     `core.policy.samples`, `core.policy.outside`
     the connections that a project needs                  `core.views.why.dependencies`
 
-If a verdict comes to depend on a further property of a container, add it to `core.views.policy_report.groups`.
+If a verdict comes to depend on a further property of a container, add it to `core.views.paths.groups`.
 
 Three views use only a part of the model:
 

@@ -11,9 +11,9 @@ from dataclasses import fields, replace
 import pytest
 
 from core.types import cidr_of, subnet_of
+from core.views.paths.groups import grouped
 from core.views.paths.known_containers import KnownContainer
 from core.views.paths.paths import Paths
-from core.views.policy_report.groups import grouped
 from tests.unit.core.views.policy_report.shop import Shop, protecting, service
 
 SEPARATING: dict[str, Callable[[KnownContainer], object]] = {
