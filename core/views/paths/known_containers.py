@@ -53,6 +53,8 @@ class KnownContainer:
     """Of a sidecar: the attached container whose network namespace it shares."""
     inner_subnets: tuple[Subnet, ...] = ()
     """The narrower subnets of other containers in which one of its addresses happens to lie."""
+    holder: str = ""
+    """The identity of one of its attachments; empty if it has none."""
 
     @property
     def is_container(self) -> bool:
@@ -224,6 +226,7 @@ def known_containers(context: Context) -> Sequence[KnownContainer]:
         if (peer, holder) not in by_holder:
             containers.append(by_holder.setdefault((peer, holder), KnownContainer(peer, holder, identities=[holder])))
         by_holder[peer, holder].interfaces |= dict.fromkeys(cidrs_of(attachment), network)
+        by_holder[peer, holder].holder = holder
     for peer, key, workload in facts.all(WorkloadRecord):
         if item := by_holder.get((peer, read_workload_key(key))):
             item.identities += (workload.name, title_of(workload))

@@ -15,16 +15,15 @@ places:
     the addresses and ports that represent all others     `core.policy.samples`, `core.policy.outside`
     the connections that a project needs                  `core.views.why.dependencies`
 
-If a verdict comes to depend on a further property of a container, add it to `core.views.paths.groups`.
+If a verdict comes to depend on a further property of a container, add it to `groups`.
 
-Three views use only a part of the model:
+These views use only a part of the model:
 
 * The report of `weave policy apply` asks `Paths.policy_outcome`, which omits the obstacles. It pairs only containers
   that share a network, and resolves no names, so the remaining obstacles are states, such as a paused container or an
   unreachable host. A policy outlasts them, and with them the report would print an all-clear for a later cut.
-* The web UI (`core.policy.status`) lists the containers that the rules of one policy match, as the report does when it
-  describes a policy. That is not a verdict, which depends on a port and on all policies at both ends, and would have to
-  be computed for each pair of containers in every status. Both ask `Neighbourhood` which matches share no network.
+* The policy panel of the web UI and the previews of `weave reset` and `weave rmpeer` ask the same about all pairs of
+  containers, through `reachability`. A preview is often about a dead host, whose state would hide everything else.
 * The notes of `weave service ls` (`core.services.blocking_policies`) are built before a snapshot exists, so they cannot
   ask `Paths`. They share `masqueraded_as` and the samples.
 """
@@ -34,18 +33,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace
+from functools import cached_property
 from typing import NamedTuple
 
 from core.attach.exposure import host_addresses, open_subnets
 from core.dns.resolution import Resolution
+from core.ordered_set import OrderedSet
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.explain import Port
 from core.policy.model import Rule
+from core.policy.outside import overlay_ranges
 from core.policy.samples import port_ranges, rules_for
-from core.types import Address, Cidr, PeerName, address_of, address_text, is_v4
+from core.types import Address, Cidr, PeerName, Subnet, address_of, address_text, is_v4
 from core.views.containers import host_states, routed_states
-from core.views.paths.host_ports import HostIndex, HostPorts
+from core.views.paths.host_ports import NO_HOST, HostIndex, HostPorts
 from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer, known_containers
 from core.views.paths.obstacles import Obstacle, Path, first_obstacle
@@ -96,6 +98,10 @@ class Paths:
             container.interfaces |= {cidr: name for cidr, name in owner.interfaces.items() if cidr.address == address}
         return list(found.values())
 
+    def host_at(self, address: Address) -> PeerName:
+        """Return a host that has an address outside the overlay, or an empty name."""
+        return self._index.owners.get(address, NO_HOST)
+
     def path(
         self, source: KnownContainer, target: KnownContainer, name: str = "", resolution: Resolution | None = None
     ) -> Path:
@@ -120,6 +126,13 @@ class Paths:
         if workload := self.workload(target):
             single += ((protocol, number) for _name, protocol, number in workload.ports)
         return list(port_ranges(rules, single))
+
+    @cached_property
+    def manual_subnets(self) -> list[Subnet]:
+        """The subnets of containers that lie outside the configured ranges. No address in them is external."""
+        ranges = overlay_ranges(self.snapshot.context.config)
+        subnets = OrderedSet(cidr.subnet for it in self.containers for cidr in it.interfaces)
+        return [it for it in subnets if not any(part.lo <= it.lo and it.hi <= part.hi for part in ranges)]
 
     def judge(self, paths: Sequence[Path], ports: Sequence[Port] = ()) -> Judgement:
         """Return the whole verdict on the paths to the replicas of a target. Raises: AmbiguousTarget."""

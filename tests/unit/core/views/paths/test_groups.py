@@ -27,6 +27,7 @@ SEPARATING: dict[str, Callable[[KnownContainer], object]] = {
 """The fields on which a verdict depends, each with a value that must take a replica out of its group."""
 IRRELEVANT = {
     "peer": "it counts only through the links of bridges; towards the outside, the report tries two hosts of a group",
+    "holder": "it only identifies the container in the web UI",
     "name": "it only appears in the text of a verdict",
     "project": "policies see it as the namespace and a label of the workload",
     "service": "policies see it as a label of the workload",
