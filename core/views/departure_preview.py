@@ -1,26 +1,33 @@
 """Lists what depends on some hosts, before `weave rmpeer` or `weave reset` takes them out of the network.
 
 It is a pure view of the facts, so for a dead host it shows what that host last reported. Each section has a limit.
+`core.views.paths` decides which containers share a network, and which of them can connect to each other.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from core.compose.claim_facts import claims_in_force
 from core.effects import Refusal
-from core.facts.membership import has_left
+from core.facts.membership import Membership, membership_of
 from core.ipam.address_range import amount
 from core.ipam.removal.quorum import required_voters
 from core.ipam.removal.receipts import isolation_refusal
 from core.ipam.removal.takeover import resolve_targets
+from core.policy.budget import Budget, BudgetSpent
 from core.services.command_text import move_advice
 from core.services.status import ServiceStatus
 from core.types import PeerName
 from core.views.containers import attached_containers, host_states
-from core.views.projects.types import ComposeProject
+from core.views.paths.known_containers import KnownContainer, Neighbourhood
+from core.views.paths.obstacles import NOT_RUNNING
+from core.views.paths.paths import Paths
+from core.views.paths.reachability import Party, Reachability
+from core.views.projects.replicas import ServiceReplica
+from core.views.projects.types import ComposeProject, ComposeService
 from core.views.snapshot import Snapshot
 from core.views.sole_relay import sole_relay_note
 from core.views.topology_map.container_names import ContainerNames
@@ -29,6 +36,8 @@ from core.wording.peer_names import PeerLabels
 
 LINES_MAX = 50
 """The lines of one section."""
+STEPS_MAX = 1_000_000
+"""The budget for finding the connections that are cut."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +69,8 @@ class _Departure:
         self._snapshot = snapshot
         self._peers = dict.fromkeys(peers)
         self._labels = PeerLabels(snapshot.context)
+        self._budget = Budget(STEPS_MAX)
+        self._client_texts: dict[Party, str] = {}
 
     def lines(self, subject: str) -> list[str]:
         sections = {
@@ -93,22 +104,44 @@ class _Departure:
 
     def _projects(self) -> Iterator[str]:
         for project in self._snapshot.projects.by_name.values():
-            leaving, staying = self._sides(project)
+            leaving = [it for it in project.services if any(host in self._peers for host in it.hosts)]
             if not leaving:
                 continue
-            if not staying:
-                yield f"{project.name} runs on no other host, and loses all its services: {abridged_set(leaving)}"
+            continuing = [it.name for it in project.services if self._continues(it)]
+            lost = [it for it in leaving if it.name not in continuing]
+            names = abridged_set(it.name for it in lost)
+            if not any(self._stays(replica) for it in project.services for replica in it.replicas) and lost == leaving:
+                yield f"{project.name} runs on no other host, and loses all its services: {names}{self._idle(lost)}"
                 continue
-            if lost := abridged_set(name for name in leaving if name not in staying):
-                yield f"{project.name} loses {lost}, which no other host runs"
-            if thinned := abridged_set(name for name in leaving if name in staying):
+            yield from self._losses(project, lost)
+            if thinned := abridged_set(it.name for it in leaving if it.name in continuing):
                 yield f"{project.name} loses replicas of {thinned}"
 
-    def _sides(self, project: ComposeProject) -> tuple[list[str], list[str]]:
-        """Return the services that the leaving hosts have or should have, and those with a container elsewhere."""
-        leaving = [it.name for it in project.services if any(host in self._peers for host in it.hosts)]
-        staying = [it.name for it in project.services if any(one.peer not in self._peers for one in it.replicas)]
-        return leaving, staying
+    def _losses(self, project: ComposeProject, lost: Sequence[ComposeService]) -> Iterator[str]:
+        separate = [it for it in lost if any(map(self._stays, it.replicas))]
+        if unique := [it for it in lost if it not in separate]:
+            names = abridged_set(it.name for it in unique)
+            yield f"{project.name} loses {names}, which no other host runs{self._idle(unique)}"
+        if names := abridged_set(it.name for it in separate):
+            yield f"{project.name} loses {names}, which other hosts run only on other networks"
+
+    def _continues(self, service: ComposeService) -> bool:
+        """Return whether a container on another host takes the place of those that leave."""
+        if service.is_completed:
+            return any(host not in self._peers for host in service.hosts)
+        staying = filter(self._stays, service.replicas)
+        leaving = Neighbourhood(self._known(it for it in service.replicas if it.peer in self._peers))
+        return any(not leaving.excludes(container) for container in self._known(staying))
+
+    def _stays(self, replica: ServiceReplica) -> bool:
+        """Return whether a container is known to run on another host."""
+        return replica.peer not in self._peers and replica.is_serving and replica.state not in NOT_RUNNING
+
+    def _idle(self, services: Iterable[ComposeService]) -> str:
+        """Name the containers that a user may take for replicas."""
+        others = (it for service in services for it in service.replicas if it.peer not in self._peers)
+        names = abridged_set(f"{it.name} on {self._labels.of(it.peer)} is {it.state}" for it in others)
+        return f" ({names})" if names else ""
 
     def _data(self) -> Iterator[str]:
         storage = {
@@ -139,7 +172,10 @@ class _Departure:
         lost, total = sum(endpoint.peer in self._peers for endpoint in service.endpoints), len(service.endpoints)
         if not lost:
             return ""
-        return "all its endpoints" if lost == total else f"{lost} of its {total} endpoints"
+        if lost == total:
+            return "all its endpoints"
+        is_served = any(it.peer not in self._peers and not it.problem for it in service.endpoints)
+        return f"{lost} of its {total} endpoints" + ("" if is_served else ", and none of the others is healthy")
 
     def _connections(self) -> Iterator[str]:
         snapshot = self._snapshot
@@ -149,29 +185,62 @@ class _Departure:
                 yield note
             if neighbours := snapshot.session_graph.neighbours(me):
                 yield f"the connections of this host to {self._labels.listed(neighbours)} close"
-        for project in snapshot.projects.by_name.values():
-            yield from self._cut_services(project)
+        try:
+            for project in snapshot.projects.by_name.values():
+                yield from self._cut_services(project)
+        except BudgetSpent:
+            yield "further connections between containers are not examined, because there are too many"
 
     def _cut_services(self, project: ComposeProject) -> Iterator[str]:
-        """Containers need not declare their dependencies, so all on a shared network count."""
+        """Containers need not declare their dependencies, so all count that can connect on any port."""
         replicas = (replica for service in project.services for replica in service.replicas)
-        leaving = [it for it in replicas if it.peer in self._peers and it.networks]
-        if not leaving:
-            return
-        networks = {network for replica in leaving for network in replica.networks}
-        if others := abridged_set(name for network in sorted(networks) for name in self._staying.get(network, ())):
-            names = abridged_set(f"{it.project}/{it.service}" for it in leaving)
-            yield f"{others} can no longer reach {names} on {abridged_set(self._labels.of(it.peer) for it in leaving)}"
+        leaving = (it for it in replicas if it.peer in self._peers and it.is_running)
+        cuts: dict[tuple[str, PeerName], list[str]] = {}
+        for server in self._known(leaving):
+            party = self._reachability.party_of(server)
+            if party and (clients := self._clients_of(party)):
+                cuts.setdefault((clients, server.peer), []).append(f"{server.project}/{server.service}")
+        for (clients, peer), names in cuts.items():
+            yield f"{clients} can no longer reach {abridged_set(names)} on {self._labels.of(peer)}"
+
+    def _clients_of(self, servers: Party) -> str:
+        """Name the services on the other hosts that can connect to some containers. Raises: BudgetSpent."""
+        if servers not in self._client_texts:
+            reachability = self._reachability
+            near = (it for it in reachability.neighbours(servers) if it in self._clients)
+            admitted = (it for it in near if reachability.open_ports(servers, it, is_into=True))
+            names = [name for party in admitted for name in self._clients[party]]
+            self._budget.spend(len(names))
+            self._client_texts[servers] = abridged_set(names)
+        return self._client_texts[servers]
 
     @cached_property
-    def _staying(self) -> dict[str, list[str]]:
-        """The services on the other hosts, by network."""
-        by_network: dict[str, list[str]] = {}
-        for replica in (it for service in self._snapshot.projects.services for it in service.replicas):
-            for network in () if replica.peer in self._peers else replica.networks:
-                name = f"{replica.project}/{replica.service} on {self._labels.of(replica.peer)}"
-                by_network.setdefault(network, []).append(name)
-        return by_network
+    def _clients(self) -> dict[Party, list[str]]:
+        """The services that keep running."""
+        replicas = (it for service in self._snapshot.projects.services for it in service.replicas)
+        # A client in a crash loop keeps connecting.
+        running = (it for it in replicas if it.peer not in self._peers and it.is_serving)
+        by_party: dict[Party, list[str]] = {}
+        for client in self._known(running):
+            if party := self._reachability.party_of(client):
+                name = f"{client.project}/{client.service} on {self._labels.of(client.peer)}"
+                by_party.setdefault(party, []).append(name)
+        return by_party
+
+    def _known(self, replicas: Iterable[ServiceReplica]) -> list[KnownContainer]:
+        return [self._by_name[key] for it in replicas if (key := (it.peer, it.name)) in self._by_name]
+
+    @cached_property
+    def _by_name(self) -> dict[tuple[PeerName, str], KnownContainer]:
+        return {(it.peer, it.name): it for it in self._paths.containers if it.service}
+
+    @cached_property
+    def _paths(self) -> Paths:
+        return Paths(self._snapshot)
+
+    @cached_property
+    def _reachability(self) -> Reachability:
+        return Reachability(self._paths, self._budget)
 
 
 def _addresses_by_owner(snapshot: Snapshot) -> dict[PeerName, int]:
@@ -183,11 +252,10 @@ def _absent_voters(snapshot: Snapshot, targets: Iterable[PeerName]) -> str:
     """Without a ring, a removal needs no vote."""
     context, labels = snapshot.context, PeerLabels(snapshot.context)
     voters = required_voters(context, targets) if _addresses_by_owner(snapshot) else ()
-    absent = [
-        f"{labels.of(peer)} (has left)" if has_left(context.facts, peer) else labels.of(peer)
-        for peer in voters
-        if peer != context.me and not context.network.reachable(peer)
-    ]
+    absent = []
+    for peer in (it for it in voters if it != context.me and not context.network.reachable(it)):
+        membership = membership_of(context, peer)
+        absent.append(labels.of(peer) if membership is Membership.MEMBER else f"{labels.of(peer)} ({membership.value})")
     if not absent:
         return ""
     return f"these unreachable hosts must respond, unless you remove them too: {abridged_set(absent)}"

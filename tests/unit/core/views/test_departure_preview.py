@@ -8,13 +8,16 @@ import pytest
 
 from core.compose.claim_facts import change_for
 from core.compose.claims import DataClaim
+from core.containers.description import PAUSED
 from core.effects import Refusal
 from core.events import ServiceSet
 from core.services.status import EndpointStatus
 from core.types import Address, Instant, PeerName
+from core.views import departure_preview
 from core.views.departure_preview import LINES_MAX, DeparturePreview, removal_preview, reset_preview
-from tests.unit.core.compose.compose_hosts import ConnectedHost
+from tests.unit.core.compose.compose_hosts import ComposeHosts, ConnectedHost
 from tests.unit.core.playbook import HIGH, LOW
+from tests.unit.core.views.policy_report.shop import Shop, protecting, service
 from tests.unit.core.views.projects.placed_shop import PlacedShop
 
 
@@ -22,7 +25,7 @@ def reset_of(host: ConnectedHost) -> DeparturePreview:
     return reset_preview(host.replica.snapshot(Instant(0, 0)))
 
 
-def removal_of_home(shop: PlacedShop) -> DeparturePreview | Refusal:
+def removal_of_home(shop: ComposeHosts) -> DeparturePreview | Refusal:
     return removal_preview(shop.vps.replica.snapshot(Instant(0, 0)), ("home",))
 
 
@@ -101,13 +104,91 @@ def test_a_service_that_also_runs_elsewhere_loses_only_replicas() -> None:
     assert "shop loses replicas of web" in items(reset_of(shop.home))
 
 
+@pytest.mark.parametrize("state", ["unreachable", "stopped", "paused", "restarting"])
+def test_a_container_that_does_not_run_is_no_replica_of_the_only_database(state: str) -> None:
+    shop = PlacedShop()
+    other = shop.start(shop.home, "db")
+    shop.start(shop.vps, "db")
+    shop.start(shop.home, "web")
+    {
+        "unreachable": shop.disconnect,
+        "stopped": lambda: shop.stop(other),
+        "paused": lambda: other.change(state=PAUSED),
+        "restarting": lambda: other.change(state="stopped", is_restarting=True, restart_count=5, exit_code=3),
+    }[state]()
+    shop.wait()
+    (line,) = (line for line in items(reset_of(shop.vps)) if line.startswith("shop ") and "loses" in line)
+    loss = "runs on no other host, and loses all its services: db"
+    loss = loss if state == "unreachable" else "loses db, which no other host runs"
+    assert line == f"shop {loss} (shop-db-1 on home is {state})"
+
+
+def test_a_container_on_another_network_is_no_replica() -> None:
+    shop = PlacedShop()
+    shop.start(shop.home, "db", "staging")
+    shop.start(shop.vps, "db", "production")
+    shop.wait()
+    assert "shop loses db, which other hosts run only on other networks" in items(reset_of(shop.vps))
+
+
+def test_a_job_that_has_also_completed_elsewhere_is_not_lost() -> None:
+    shop = PlacedShop()
+    for host in (shop.home, shop.vps):
+        shop.start(host, "web")
+        shop.start(host, "migrate").stop(has_exited_cleanly=True)
+    shop.wait()
+    assert "shop loses replicas of migrate, web" in items(reset_of(shop.vps))
+
+
+def cuts(host: ConnectedHost) -> list[str]:
+    return [line for line in items(reset_of(host)) if "can no longer reach" in line]
+
+
+def test_a_client_loses_only_the_services_on_its_own_networks() -> None:
+    shop = PlacedShop()
+    shop.start(shop.home, "db", "backend")
+    shop.start(shop.home, "web", "backend", "proxy")
+    shop.run(shop.vps, "staging-web-1", "proxy")
+    shop.wait()
+    assert cuts(shop.home) == ["staging/web on vps can no longer reach shop/web on home"]
+
+
+def test_a_client_that_a_policy_blocks_loses_nothing() -> None:
+    shop = Shop()
+    shop.service(shop.vps, "worker")
+    shop.apply(protecting("db", {"from": [service("web")], "ports": [{"port": 5432}]}))
+    shop.wait()
+    assert cuts(shop.home) == ["shop/web on vps can no longer reach shop/db on home"]
+    shop.disconnect()
+    assert items(removal_of_home(shop))[-1] == "shop/web on vps can no longer reach shop/db on home"
+
+
+def test_a_client_on_an_unreachable_host_loses_nothing() -> None:
+    shop = busy_shop()
+    shop.disconnect()
+    assert cuts(shop.home) == []
+
+
+def test_connections_beyond_the_budget_are_reported_as_not_examined(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(departure_preview, "STEPS_MAX", 1)
+    assert items(reset_of(busy_shop().home))[-1].startswith("further connections between containers are not examined")
+
+
+def test_an_export_whose_other_endpoints_are_unhealthy_is_left_without_any() -> None:
+    snapshot = busy_shop().home.replica.snapshot(Instant(0, 0))
+    endpoints = (EndpointStatus(Address(1), 5432, HIGH, ""), EndpointStatus(Address(2), 5432, LOW, "unreachable"))
+    services = tuple(replace(export, endpoints=endpoints) for export in snapshot.reported.services)
+    lines = items(reset_preview(replace(snapshot, reported=replace(snapshot.reported, services=services))))
+    assert "the export orders (5432/tcp) loses 1 of its 2 endpoints, and none of the others is healthy" in lines
+
+
 @pytest.mark.parametrize(
     ("peers", "loss"), [((HIGH, HIGH), "all its endpoints"), ((HIGH, LOW), "1 of its 2 endpoints")]
 )
 def test_an_export_loses_the_endpoints_on_the_host_that_leaves(peers: tuple[PeerName, ...], loss: str) -> None:
     snapshot = busy_shop().home.replica.snapshot(Instant(0, 0))
     endpoints = tuple(EndpointStatus(Address(number), 5432, peer, "") for number, peer in enumerate(peers))
-    services = tuple(replace(service, endpoints=endpoints) for service in snapshot.reported.services)
+    services = tuple(replace(export, endpoints=endpoints) for export in snapshot.reported.services)
     preview = reset_preview(replace(snapshot, reported=replace(snapshot.reported, services=services)))
     assert f"the export orders (5432/tcp) loses {loss}" in items(preview)
 
