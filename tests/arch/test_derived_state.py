@@ -28,6 +28,8 @@ ALLOWED = {
     "core/membership/lock/admission.py": "It saves the access list and closes connections.",
     "core/services/services.py": "It publishes endpoints, starts checks and requests addresses.",
     "core/services/joined_networks.py": "Its check of an address releases the slots that this host has lost.",
+    # A memo belongs to the live facts, which a worker thread must not read.
+    "core/views/policy_access.py": "It keeps a result from one snapshot to the next.",
 }
 
 

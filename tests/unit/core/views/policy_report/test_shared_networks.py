@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.containers.description import PAUSED
+from core.views.policy_access import policy_access
 from core.views.why.connection import explain_connection
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.policy_report.shop import Shop, block, changes, protecting, service
@@ -27,24 +28,23 @@ def test_policy_lists_only_the_clients_on_a_network_of_its_containers(client: st
     shop = Shop()
     shop.service(shop.vps, "proxy", "other")
     shop.apply(protecting("db", {"from": [service(client)]}, egress=[{"to": [service(client)]}]))
-    (listed,) = shop.snapshot().status.policy.policies
-    assert (bool(listed.receives_from), bool(listed.sends_to)) == (is_listed, is_listed)
+    (listed,) = policy_access(shop.snapshot()).values()
+    assert (bool(listed.ingress), bool(listed.egress)) == (is_listed, is_listed)
 
 
 def test_an_egress_policy_lists_no_server_of_another_network() -> None:
     shop = Shop()
     shop.service(shop.vps, "proxy", "other")
     shop.apply(protecting("web", egress=[{"to": [service("proxy")]}]))
-    (listed,) = shop.snapshot().status.policy.policies
-    assert listed.sends_to == ()
+    (listed,) = policy_access(shop.snapshot()).values()
+    assert listed.egress == ()
 
 
-def test_a_policy_that_selects_nothing_lists_all_clients_that_it_matches() -> None:
+def test_a_policy_that_selects_nothing_lists_no_clients() -> None:
     shop = Shop()
     shop.apply(protecting("absent", {"from": [service("web")]}))
-    (listed,) = shop.snapshot().status.policy.policies
-    assert listed.selects == ()
-    assert listed.receives_from
+    (listed,) = policy_access(shop.snapshot()).values()
+    assert (listed.selects, listed.ingress) == ((), ())
 
 
 @pytest.mark.parametrize(("outer", "verdict"), [("10.48.8.129", "allowed"), ("10.48.9.129", "unreachable")])
