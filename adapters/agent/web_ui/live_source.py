@@ -13,6 +13,7 @@ from adapters.agent.web_ui.event_stream import DrawMap
 from core.health.link_quality import loss_text, round_trip_text
 from core.replica import Replica
 from core.types import PeerName
+from core.views.policy_access import AccessCache
 from core.views.topology_map.rates import Traffic, rates
 from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Section, link_id
@@ -39,6 +40,7 @@ class LiveSource:
         self._status = status
         self._kernel = kernel
         self._reading = Reading(0, {})
+        self._access = AccessCache()
 
     def revision(self) -> object:
         """Return a value that changes with the facts and the mesh. Other parts of the map may change without it."""
@@ -48,7 +50,7 @@ class LiveSource:
     async def view(self, compute: Callable[[DrawMap], T]) -> T:
         """Run a function on the map's thread. Its argument draws the map of a snapshot taken after this call."""
         queue = self._status.queue(Lane.MAP, is_root=False)
-        return await queue.run(compute, lambda snapshot: compute(partial(map_of, snapshot)))
+        return await queue.run(compute, lambda snapshot: compute(partial(map_of, snapshot, self._access)))
 
     async def routes(self, host: PeerName) -> Section:
         """Return the relayed routes of one host."""

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from core.facts.membership import membership_of
 from core.views.departed_hosts import departed_hosts
+from core.views.policy_access import AccessCache, policy_access
 from core.views.snapshot import Snapshot
 from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.snapshot import Item, Section
 
 
-def map_of(snapshot: Snapshot) -> dict[str, Section]:
+def map_of(snapshot: Snapshot, cache: AccessCache | None = None) -> dict[str, Section]:
     """Return the sections of `draw`, and the section `departed`. O(all facts).
 
     That section has the hosts that the map omits, because a service, an event or a URL may still name one. Its fields
     are `nickname`, `state`, such as `left` or `removed`, and `about`, which completes a sentence about the host.
+
+    A caller that draws the same agent's map repeatedly passes a `cache`.
     """
-    sections = draw(snapshot.status, snapshot.facts, snapshot.problems, snapshot.projects)
+    access = policy_access(snapshot) if cache is None else cache.of(snapshot)
+    sections = draw(snapshot.status, snapshot.facts, snapshot.problems, snapshot.projects, access)
     return {**sections, "departed": _departed(snapshot)}
 
 

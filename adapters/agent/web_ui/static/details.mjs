@@ -3,6 +3,7 @@
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, containerTone, count, encryptionOf, headline, inOrder, isReady, lastContact, percent, readiness, serviceTone, since, transportOf } from "./format.mjs";
 import { linkKey } from "./model.mjs";
+import { isListed, otherPeers, scopeOf } from "./policy_text.mjs";
 import { LOSSY, notesOf, optionsOf, pairName, relayTitle, relaysOfPair } from "./route_text.mjs";
 import { linkTo } from "./url_fragment.mjs";
 
@@ -425,19 +426,38 @@ export class Details {
 
   policy(_key, item) {
     const { model } = this;
-    const people = (list, many) => (list === null ? many : list.length ? this.some(model.containersIn(list)) : "none");
+    const selects = isListed(item.selects) ? this.some(model.containersIn(item.selects)) : item.selects;
     return [
       this.head("Policy", item.name, badge(item.problem ? "stricter than written" : "enforced", item.problem ? "bad" : "good")),
       facts([
         ["Problem", item.problem],
         ["Kind", item.kind],
-        ["Selects", people(item.selects, "too many to list")],
-        ["Ingress from", people(item.receives_from, "any")],
-        ["Egress to", people(item.sends_to, "any")],
+        ["Selects", selects.length ? selects : "none"],
+        ["Ingress from", this.access(item.ingress)],
+        ["Egress to", this.access(item.egress)],
+        ["Not covered", item.uncovered.length ? lines(item.uncovered) : ""],
         ["Since", since(item.at_ms, model.atMs)],
         ["Applied by", item.author],
       ]),
+      element("p", { class: "hint" }, "The lists show the effect of all policies at both ends. A host can always connect to its own containers on the overlay."),
+      why("SOURCE TARGET:PORT", "which policy decides"),
     ];
+  }
+
+  // One direction of a policy: the peers of each entry, and below them its ports.
+  access(entries) {
+    if (!isListed(entries)) return entries;
+    const { model } = this;
+    const namesOf = (list) => {
+      const names = model.containersIn(list).map((id) => called(model.section("containers").get(id)));
+      return names.slice(0, SOME_MAX).join(", ") + (names.length > SOME_MAX ? ` and ${names.length - SOME_MAX} more` : "");
+    };
+    const linesOf = (entry) => [
+      ...this.some(model.containersIn(entry.containers)),
+      ...firstLines(otherPeers(entry), String),
+      element("div", { class: "hint" }, scopeOf(entry, namesOf)),
+    ];
+    return entries.length ? firstLines(entries, linesOf) : "none";
   }
 
   network(key, item) {

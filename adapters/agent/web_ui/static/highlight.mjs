@@ -1,6 +1,7 @@
 // Computes which items are related to the selection, and so stay highlighted while the rest of the map fades.
 
 import { linkKey } from "./model.mjs";
+import { peersIn, selectedBy } from "./policy_text.mjs";
 
 // Ids as `section key`; null if everything is bright. `found` are the results of a search, which come first.
 export function brightOf(model, thing, found) {
@@ -43,7 +44,7 @@ const BELONGING = {
     for (const peer of item.hosts) add("peers", peer);
   },
   policies: (model, _key, item, add) => {
-    for (const list of [item.selects, item.receives_from, item.sends_to]) addContainers(model, model.containersIn(list), add);
+    for (const list of [selectedBy(item), peersIn(item.ingress), peersIn(item.egress)]) addContainers(model, model.containersIn(list), add);
   },
 };
 
@@ -100,7 +101,7 @@ export function litOf(model, bright) {
 // Ids of the containers that a selected policy protects; the other bright ones are those that may reach them.
 export function guardedOf(model, thing) {
   const item = thing && thing.section === "policies" && model.section("policies").get(thing.key);
-  return new Set(item ? model.containersIn(item.selects) : []);
+  return new Set(item ? model.containersIn(selectedBy(item)) : []);
 }
 
 // From which hosts to which, for a service or a policy: `{peer, isTo}`, each host once for each direction.
@@ -110,7 +111,7 @@ export function reachOf(model, thing) {
   const hosts = (keys) => [...new Set(keys.map((key) => model.section("containers").get(key).peer))];
   if (thing.section === "services") return hosts(model.behind(thing.key)).map((peer) => ({ peer, isTo: true }));
   return [
-    ...hosts(model.containersIn(item.selects)).map((peer) => ({ peer, isTo: true })),
-    ...hosts(model.containersIn(item.receives_from)).map((peer) => ({ peer, isTo: false })),
+    ...hosts(model.containersIn(selectedBy(item))).map((peer) => ({ peer, isTo: true })),
+    ...hosts(model.containersIn(peersIn(item.ingress))).map((peer) => ({ peer, isTo: false })),
   ];
 }

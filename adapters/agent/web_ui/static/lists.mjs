@@ -3,6 +3,7 @@
 
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, clock, containerTone, inOrder, lastContact, percent, readiness, serviceTone, transportOf } from "./format.mjs";
+import { accessText, isListed } from "./policy_text.mjs";
 import { notesOf, optionsOf, pairName } from "./route_text.mjs";
 
 const ROWS_MAX = 300;
@@ -11,8 +12,9 @@ const LONG = /[^\s.-]{21}/; // a word that may be broken anywhere; others break 
 const rankOf = (figure) => (figure ? parseFloat(figure) : -1);
 const yesNo = (value) => (value === null || value === undefined ? "" : value ? "yes" : "no");
 
-// The containers in a list of `peer\tcontainer`, or their number. Without a list, the policy restricts nothing.
-const among = (list, model) => (list === null ? "any" : namesOf(model.containersIn(list), model));
+// The containers in a list of `peer\tcontainer`, or the text that takes its place.
+const among = (list, model) => (isListed(list) ? namesOf(model.containersIn(list), model) : list);
+const accessOf = (entries, model) => accessText(entries, (list) => among(list, model), NAMES_MAX);
 const namesOf = (keys, model) => firstOf(keys.map((key) => called(model.section("containers").get(key))));
 const firstOf = (names) => {
   if (names.length > NAMES_MAX) return `${names.slice(0, NAMES_MAX).join(" ")} and ${names.length - NAMES_MAX} more`;
@@ -127,9 +129,9 @@ const listsOf = (groupKind) => [
   ["policies", "Policies", [
     ["Policy", (item) => item.name],
     ["Kind", (item) => item.kind],
-    ["Selects", (item, key, model) => (item.selects === null ? "too many to list" : among(item.selects, model))],
-    ["Ingress from", (item, key, model) => among(item.receives_from, model)],
-    ["Egress to", (item, key, model) => among(item.sends_to, model)],
+    ["Selects", (item, key, model) => among(item.selects, model)],
+    ["Ingress from", (item, key, model) => accessOf(item.ingress, model)],
+    ["Egress to", (item, key, model) => accessOf(item.egress, model)],
     ["Problem", (item) => item.problem],
     ["Since (UTC)", (item) => clock(item.at_ms)],
     ["Applied by", (item) => item.author],

@@ -274,9 +274,13 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
 
 def _policy(app: tuple[str, str, int], items: list[Item], all_containers: list[Item]) -> Item:
     siblings = [item for item in all_containers if item["namespace"] == app[0] and item["service"] != app[1]]
+    clients = {
+        "ports": "80/tcp", "containers": _keys(siblings), "has_all_neighbours": False, "addresses": [], "only_for": [],
+    }  # fmt: skip
     return {
         "name": f"{app[0]}/only-{app[1]}", "kind": "NetworkPolicy", "selects": _keys(items),
-        "receives_from": _keys(siblings), "sends_to": None, "problem": "", "author": "ann", "at_ms": 1_798_000_000_000,
+        "ingress": [clients], "egress": "not restricted by this policy", "uncovered": [],
+        "problem": "", "author": "ann", "at_ms": 1_798_000_000_000,
     }  # fmt: skip
 
 
