@@ -31,10 +31,11 @@ export function timeOfDay(ms) {
   return clock(ms).slice(-8);
 }
 
-export function since(ms, now) {
+// An age is shown only while the map is current, because a reader counts it from the present.
+export function since(ms, { atMs: now, isCurrent }) {
   const moment = Number(ms);
   if (!Number.isFinite(moment) || moment <= 0) return "unknown";
-  return `${clock(moment)} UTC${now >= moment ? `, ${duration(now - moment)} ago` : ""}`;
+  return `${clock(moment)} UTC${isCurrent && now >= moment ? `, ${duration(now - moment)} ago` : ""}`;
 }
 
 export function bytesPerSecond(count) {

@@ -107,6 +107,7 @@ def test_policy_is_listed_while_it_was_in_force(tab: Browser, url: str) -> None:
     assert column(tab, 0) == ["shop/closed"]
     assert set(column(tab, 2)[0].split()) == {"shop-db-1", "shop-web-1"}
     assert "anna" in details(tab)
+    assert " ago" not in details(tab)
     await_text(navigate(tab, f"list=policies&at={iso(REMOVED_MS)}"), "table", "Policies: 0")
 
 
