@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY
 from core.health.diagnostic import ReportedProblem
-from core.health.problems import Problem
-from core.types import PeerName, address_text
+from core.types import address_text
 from core.views.paths.known_containers import KnownContainer, known_containers
 from core.views.problem_list import all_problems
-from core.views.projects.types import Cause, ComposeProject, Projects
+from core.views.projects.advice import with_advice
+from core.views.projects.types import ComposeProject, Projects
 from core.views.projects.view import problems_by_project, project_view
 from core.views.why.dependencies import Dependencies, check_dependencies
 from core.views.why.docker_containers import shown_state
@@ -18,7 +18,6 @@ from core.views.why.evidence import Evidence, Step
 from core.wording.lists import abridged_set
 
 ONLY_ORDER = "If 'depends_on' only orders their start, nothing is wrong"
-OF_A_CONTAINER = (Problem.CONTAINER_CRASH_LOOP, Problem.CONTAINER_UNHEALTHY)
 
 
 def project_parts(evidence: Evidence, what: str) -> Iterator[tuple[str, str, tuple[Step, ...]]]:
@@ -76,7 +75,7 @@ def _diagnose(
         f"connections from {title} fail: {obstacle.cause}": f"{obstacle.remedy}. {ONLY_ORDER}"
         for title, obstacle in dependencies.blocked.items()
     }
-    causes = _with_advice(project.causes, problems, evidence.me)
+    causes = with_advice(project.causes, problems, evidence.me)
     findings = blocked | causes
     if not findings:
         return "", _coverage(evidence, project, dependencies)
@@ -97,20 +96,6 @@ def _differing_images(evidence: Evidence, project: ComposeProject) -> Iterator[S
     for service in project.services:
         if hosts := " and on ".join(sorted(abridged_set(map(evidence.of, it)) for it in service.hosts_by_image)):
             yield Step(f"{service.name} runs different images on {hosts}", is_main=True)
-
-
-def _with_advice(causes: Sequence[Cause], problems: Sequence[ReportedProblem], me: PeerName) -> dict[str, str]:
-    """Return the advice for each cause and each further problem. One that restates a cause only lends it advice."""
-    advice = {cause.text: [cause.advice] for cause in causes}
-    by_key = {key: cause for cause in reversed(causes) for key in cause.restated_by}
-    for problem in problems:
-        container = problem.subject if problem.kind in OF_A_CONTAINER else ""
-        cause = by_key.get((problem.kind, problem.peer or me, container))
-        if cause is None or problem.result in advice:
-            advice.setdefault(problem.result, []).append(problem.advice)
-        elif not cause.advice:
-            advice[cause.text].append(problem.advice)
-    return {text: "; ".join(dict.fromkeys(filter(None, parts))) for text, parts in advice.items()}
 
 
 def _advised(findings: Mapping[str, str]) -> tuple[Step, ...]:
