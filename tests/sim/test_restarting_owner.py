@@ -29,6 +29,16 @@ def test_the_only_owner_is_asked_again_when_it_reconnects(layout: tuple[HostSpec
     assert not is_waiting(run, B, 15_000)
 
 
+@pytest.mark.parametrize("back_ms", [13_000, 22_000, 41_000])
+def test_the_only_owner_is_asked_again_when_it_returns_behind_a_relay(back_ms: int) -> None:
+    """It returns during the first request, the backoff, or a later request."""
+    steps = (10_000, Kill(A)), (10_500, Attach(C, "web", "net:10.32.0.0/28")), (back_ms, Start(A))
+    line = (HostSpec("h0"), HostSpec("h1", (A,)), HostSpec("h2", (B,)))
+    run = Run(replace(build_scenario(3, 60, *steps), hosts=line, walls=((A, C), (C, A))))
+    assert is_waiting(run, C, back_ms - 100)
+    assert not is_waiting(run, C, back_ms + 5_000)
+
+
 @pytest.mark.parametrize("stopped", [A, B])
 def test_an_owner_that_is_connected_is_asked_before_one_whose_link_is_held(stopped: HostIndex) -> None:
     scenario = build_scenario(4, 30, (10_000, Kill(stopped)), (10_500, Attach(C, "web", "net:10.32.0.0/25")))

@@ -8,7 +8,8 @@ send requests at once.
 
 A host that has just failed still counts as reachable for a minute. In a small network, directly connected owners are
 therefore tried first, and an owner that does not respond within `PROMPT_MS` moves to the end of the queue.
-A request is repeated over each new connection to its owner, whose agent may have missed it during a restart.
+A request is repeated over each new connection to its owner, whose agent may have missed it during a restart. A restart
+behind a relay may change no fact and no route, so a relayed request is repeated every `REPEAT_MS` instead.
 
 A grant arrives as a replicated record rather than as a response; the allocator then stops requesting the range.
 """
@@ -33,6 +34,8 @@ SILENCE_MS = 10_000
 """Request and grant must each cross the mesh and be written to a disk. Weave Net waited forever."""
 PROMPT_MS = 1_000
 """A host that is up normally answers within this time. If it is only slow, two hosts grant a block."""
+REPEAT_MS = 2_000
+"""The interval at which a relayed request is repeated. An owner ignores a repetition while its grant is in transit."""
 REST_MS = 15_000
 """The backoff between rounds. Polling is needed, because an owner may release addresses without updating its hint."""
 AGAIN_MS = 500
@@ -77,6 +80,8 @@ class _Request:
     """When to continue, on the monotonic clock."""
     asked_ms: int = 0
     """When the donor was asked, on the monotonic clock."""
+    repeat_ms: int | None = None
+    """When to send the request again to the owners behind relays that have not responded; None if there are none."""
     rounds: int = 0
     """Rounds that ended after a full backoff; rounds that a change cuts short do not count."""
     is_pausing: bool = False
@@ -148,6 +153,8 @@ class SpaceRequests:
         self._due_ms = None
         now = self._context.at.mono_ms
         for request in self._requests.values():
+            if request.repeat_ms is not None and request.repeat_ms <= now < request.due_ms:
+                self._repeat(request)
             if request.due_ms > now:
                 continue
             if request.donor is None:
@@ -235,6 +242,7 @@ class SpaceRequests:
         """Send the request to the next owner, or back off."""
         exact = request.key[2]
         request.is_pausing = False
+        request.repeat_ms = None
         network, ranked = self._context.network, self._ranked(request)
         for index, (hint, owner) in enumerate(ranked):
             if self._membership.is_on_other_ring(owner):
@@ -256,12 +264,24 @@ class SpaceRequests:
             self._context.mark("ipam.nobody-gives")
         request.donor = None
         request.due_ms = self._context.at.mono_ms + REST_MS
+        self._repeat(request)
 
     def _send(self, request: _Request, owner: PeerName) -> bool:
         """Send the request to an owner; return False if there is no route."""
         network, is_ephemeral = self._context.network, self._context.config.ephemeral_ms > 0
-        request.connection = network.connection_to(owner)
+        connection = network.connection_to(owner)
+        if connection is None:
+            request.repeat_ms = self._context.at.mono_ms + REPEAT_MS
+        request.connection = connection
         return network.send_to(owner, SpaceAsk(*request.key, self._ring.ring_id, is_ephemeral=is_ephemeral))
+
+    def _repeat(self, request: _Request) -> None:
+        """Send a relayed request to the donor again, or during the backoff to the owners that were silent."""
+        network, request.repeat_ms = self._context.network, None
+        silent = [owner for owner, outcome in request.tried.items() if outcome is Outcome.SILENT]
+        for owner in silent if request.donor is None else [request.donor]:
+            if network.reachable(owner) and network.connection_to(owner) is None:
+                self._send(request, owner)
 
     def _may_grant(self, owner: PeerName, key: WantedRange) -> bool:
         """Return whether `_advance` would send a request to an owner."""
@@ -283,7 +303,8 @@ class SpaceRequests:
         return sorted(ranked, key=lambda entry: entry[1] in request.slow)
 
     def _set_timer(self) -> None:
-        due = min((request.due_ms for request in self._requests.values()), default=None)
+        times = (at_ms for request in self._requests.values() for at_ms in (request.due_ms, request.repeat_ms))
+        due = min((at_ms for at_ms in times if at_ms is not None), default=None)
         if due != self._due_ms:
             self._due_ms = due
             self._context.timer(TIMER, None if due is None else due - self._context.at.mono_ms)
