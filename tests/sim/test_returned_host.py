@@ -28,12 +28,12 @@ def test_address_that_was_allocated_again_is_withdrawn_on_the_removed_host_until
         Step(2_000, Attach("home", "old")),
         Step(10_000, Split(("home",))),
         Step(80_000, RemovePeers("vps", ("home",), force=False)),
-        *(Step(90_000, Attach("vps", f"new{number}")) for number in range(1, 5)),
+        *(Step(90_000, Attach("vps", f"new{number}")) for number in range(1, 7)),
         Step(100_000, Heal()),
-        Step(200_000, Detach("vps", "new4")),
+        Step(200_000, Detach("vps", "new6")),
     )
     expect = (
-        Expectation(190_000, ("vps",), "interfaces", "new4 10.32.0.4/29 up"),
+        Expectation(190_000, ("vps",), "interfaces", "new6 10.32.0.4/29 up"),
         Expectation(190_000, ("home",), "interfaces", "old ... up", never=True),
         Expectation(190_000, ("vps", "home"), "conflicts", "10.32.0.4 is used by ...: restart all but one of them"),
         Expectation(210_000, ("home",), "interfaces", "old 10.32.0.4/29 up"),

@@ -11,10 +11,9 @@ from collections.abc import Iterable
 from enum import Enum, auto
 
 from core.context import Context
-from core.facts.types import EphemeralRecord, ReleasedRecord
+from core.facts.types import ReleasedRecord
 from core.ipam.allocation.leases import RemoteLeases
 from core.ipam.allocation.released_addresses import other_members
-from core.mesh.ephemeral_peers import is_ephemeral
 from core.types import Address
 
 
@@ -24,7 +23,7 @@ class Doubt(Enum):
     RELEASED = auto()
     """An unreachable host may still grant it the access of its former holder; see `released_addresses`."""
     POSSIBLY_IN_USE = auto()
-    """A host last reported it in use, and was then removed on a timeout (`--ephemeral`), so it may be alive."""
+    """A host last reported it in use, and was then removed (`weave rmpeer` or `--ephemeral`), but it may be alive."""
 
 
 class ReuseOrder:
@@ -41,9 +40,8 @@ class ReuseOrder:
         return dict.fromkeys(released, Doubt.RELEASED) | possibly_in_use
 
     def _possibly_in_use(self, lo: int, hi: int) -> list[Address]:
-        facts = self._context.facts
-        leases = self._remote_leases.of_removed_peers(lo, hi) if facts.has(EphemeralRecord) else ()
-        return [address for address, peer in leases if is_ephemeral(facts, peer)]
+        leases = self._remote_leases.of_removed_peers(lo, hi) if self._context.removed_peers() else ()
+        return [address for address, _ in leases]
 
 
 def released_addresses(context: Context, lo: int, hi: int) -> list[Address]:

@@ -234,6 +234,9 @@ class Ring:
     ) -> None:
         self.ring_id = ring_id
         self.universe = universe
+        owners = dict.fromkeys(owner for _, _, owner in division)
+        self.sole_founder = next(iter(owners)) if len(owners) == 1 else None
+        """The host that initially owned the whole range; None if it was divided among several."""
         self._facts = facts
         self._division = division
         self._prefix = ring_prefix(ring_id)

@@ -24,7 +24,7 @@ def test_all_hosts_report_a_returned_removed_peer_and_its_address_conflicts() ->
         status = host.allocator.describe()
         assert status is not None
         assert status.conflicts == (
-            "10.32.0.48 is used by fill31 on h1 and old on h3 (h1 removed h3 on 1970-01-01 00:00:00): "
+            "10.32.0.49 is used by fill31 on h1 and blind on h3 (h1 removed h3 on 1970-01-01 00:00:00): "
             "restart all but one of them",
         ), host.name
         expected = "another host now owns this host's ranges" if host is dead else "and it has come back"
