@@ -39,7 +39,8 @@ def test_reachable_hosts_that_do_not_vote_delay_the_first_address_only_briefly()
 
 
 def test_first_host_needs_a_majority_in_both_phases_of_the_vote() -> None:
-    network = Network("ppp")
+    """Hosts with an explicit count start no vote when they join."""
+    network = Network("p", hosts=(HostSpec("first"), *(HostSpec(name, (FIRST,), ring="consensus") for name in "bc")))
     first = network.replica(FIRST)
     network.do(AllocateAddresses(FIRST, ("web",)), then_s=0)
     while not first.facts.has(SeedAccepted):

@@ -14,8 +14,10 @@ from dataclasses import replace
 
 from core.context import Context
 from core.facts.causes import Reason
+from core.facts.index import FactIndex
 from core.facts.keys import address_key, read_address_key
-from core.facts.types import AddressRecord, gone, put
+from core.facts.types import AddressRecord, AttachmentRecord, gone, put
+from core.ipam import slots
 from core.ordered_set import OrderedSet
 from core.types import Address, Cidr, PeerName
 
@@ -167,6 +169,19 @@ class Leases:
 def is_ident(text: str) -> bool:
     """Return whether a string is a valid ident for a lease."""
     return 0 < len(text.encode("utf-8", "surrogatepass")) <= IDENT_SIZE_MAX and "\0" not in text
+
+
+def has_container_addresses(facts: FactIndex, peer: PeerName) -> bool:
+    """Return whether a host uses an address that depends on its ring. A slot without containers does not count."""
+    return facts.summary(peer, AddressRecord, _has_lease) or facts.summary(peer, AttachmentRecord, _has_named_network)
+
+
+def _has_lease(records: Iterable[tuple[str, AddressRecord]]) -> bool:
+    return any(read_address_key(key)[0] != slots.HOLDER for key, _ in records)
+
+
+def _has_named_network(records: Iterable[tuple[str, AttachmentRecord]]) -> bool:
+    return any(record.network for _, record in records)
 
 
 RemoteLease = tuple[Address, PeerName]

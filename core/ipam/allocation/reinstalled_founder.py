@@ -25,6 +25,7 @@ from core.facts.causes import Mark
 from core.facts.keys import founder_key, read_address_key, ring_prefix
 from core.facts.types import AddressRecord, FounderRecord, HomeRecord, RingClaim, gone, put
 from core.ipam.allocation.allocator import Allocator
+from core.ipam.allocation.leases import Leases
 from core.ipam.ring.bootstrap import Bootstrap
 from core.ipam.ring.ring_membership import ring_id_of
 from core.log_level import LogLevel
@@ -50,6 +51,7 @@ class Founder(Component):
     - The new ring is less than `WINDOW_MS` old.
     - No other host has joined the new ring or was granted a part of it.
     - A member of the older ring is reachable. The older ring covers the same range, and has had several owners.
+    - The older ring is not tentative. Otherwise its members join this host's ring (`core.ipam.allocation.first_ring`).
 
     The two rings have the same ID if the host has kept its peer name and also founded the older ring alone. There is
     then no ring to abandon: the host's earlier records, which its peers send back, show that other hosts own parts of
@@ -97,7 +99,7 @@ class Founder(Component):
         """Switch to an older ring if one is known, unless this host's ring has been shared."""
         context, facts = self._context, self._context.facts
         if facts.adopted(context.me) and self._has_had_several_owners(bootstrap, bootstrap.names):
-            self._mark_leases_provisional(bootstrap.names)
+            self._record_rejoining(bootstrap.names)
         elif bootstrap.membership.other_members():
             self._close()
         else:
@@ -108,11 +110,12 @@ class Founder(Component):
                 (reachable_rings.count(ring_id_of(bootstrap.universe, names)), names)
                 for names in bootstrap.other_ring_ids()
                 if self._has_had_several_owners(bootstrap, names)
+                and not bootstrap.membership.is_tentative(ring_id_of(bootstrap.universe, names))
             ]
             count, names = max(rings, default=(0, ()))
             if count:
                 self._allocator.switch(names)
-                self._mark_leases_provisional(names)
+                self._record_rejoining(names)
 
     def _has_had_several_owners(self, bootstrap: Bootstrap, names: tuple[str, ...]) -> bool:
         prefix = ring_prefix(ring_id_of(bootstrap.universe, names))
@@ -120,14 +123,11 @@ class Founder(Component):
         # A claim without an owner is what remains of a purged one.
         return len(names) > 1 or any(owner not in names for owner in owners)
 
-    def _mark_leases_provisional(self, names: tuple[str, ...]) -> None:
+    def _record_rejoining(self, names: tuple[str, ...]) -> None:
         context = self._context
         context.write(gone(founder_key(), FounderRecord))
         context.timer(TIMER, None)
-        for key, lease in context.facts.of(context.me, AddressRecord):
-            if Mark.ADOPTED not in lease.why.marks:
-                cidr = Cidr(Address(lease.address), lease.prefix)
-                self._allocator.leases.set_reason(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
+        mark_leases_provisional(context, self._allocator.leases)
         context.log(
             LogLevel.WARNING,
             "this host was launched without peers and started allocating addresses alone, but an older network, "
@@ -143,3 +143,11 @@ class Founder(Component):
         record = self._open_record()
         if record is not None:
             self._context.write(put(founder_key(), replace(record, is_final=True)))
+
+
+def mark_leases_provisional(context: Context, leases: Leases) -> None:
+    """Let the addresses that this host has allocated yield to those of the ring that it has just joined."""
+    for key, lease in context.facts.of(context.me, AddressRecord):
+        if Mark.ADOPTED not in lease.why.marks:
+            cidr = Cidr(Address(lease.address), lease.prefix)
+            leases.set_reason(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
