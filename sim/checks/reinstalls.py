@@ -4,7 +4,8 @@ The first host is launched without peers, so after a reinstall it assumes that t
 peers reconnect, it allocates provisional addresses, which may already be in use
 (`core.ipam.allocation.reinstalled_founder`). The simulator checks that:
 
-- Only a host that was launched without peers changes the address of a running container.
+- Only a host that was launched without peers changes the address of a running container, or one that was cut off while
+  two networks merged.
 - After faults end, no container keeps a provisional address that another container also has.
 - After faults end, the host has adopted the other hosts' division of the IP range (their ring), unless its own ring has
   become final.
@@ -22,6 +23,7 @@ from core.types import Address, address_text
 from crdt.fact import Delta
 from sim.checks.rings import ring_of
 from sim.expected.state import Violation
+from sim.faults.operators import ResetHost
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -35,7 +37,7 @@ def record_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, 
     for fact in (fact for delta in own for fact in delta.facts):
         lease = None if fact.body is None else parse(fact.kind, fact.body)
         if isinstance(lease, AddressRecord) and lease.why.marks == (Mark.RENUMBERED,):
-            if not host.config.may_give_way:
+            if not host.config.may_give_way and not _may_have_missed_a_merge(simulation):
                 raise Violation(f"I20: {host.name} was launched with peers, but renumbered {fact.key}")
             ring, old = ring_of(host), lease.why.text.rpartition(" ")[2]
             new, user = address_text(Address(lease.address)), read_address_key(fact.key)[0]
@@ -43,9 +45,10 @@ def record_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, 
 
 
 def is_isolated_after_reinstall(simulation: Simulation, host: Host) -> bool:
-    """Return whether a reinstalled host's allocations are still provisional, and so may conflict with its peers'."""
+    """Return whether a reinstalled or reset host's allocations are provisional, and so may conflict with its peers'."""
     replica = host.replica
-    return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_yield(replica)
+    has_lost_journal = host.index in simulation.reinstalled or (ResetHost, host.index) in simulation.applied_us
+    return has_lost_journal and isinstance(replica, Replica) and _may_still_yield(replica)
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
@@ -68,6 +71,10 @@ def check_ring_yielded(simulation: Simulation) -> None:
             for ring in rings:
                 if ring.ring_id != ours.ring_id and ring.universe == ours.universe and len(ring.view().shares()) > 1:
                     raise Violation(f"I20: {host.name} has not yielded to ring {ring.ring_id}")
+
+
+def _may_have_missed_a_merge(simulation: Simulation) -> bool:
+    return sum(not spec.targets for spec in simulation.scenario.hosts) > 1 and "split" in simulation.done
 
 
 def _may_still_yield(replica: Replica) -> bool:

@@ -1,8 +1,7 @@
 """Begins a run as users begin a network: the hosts have README's commands, and get their very first containers.
 
 No host is told how many there are, so the first has a quorum of one, and each other a quorum of two. The hosts connect
-before anything else happens, because hosts that are apart at this moment may divide the range twice (see
-`docs/how-to/hosts.md`). Connected hosts have no such excuse.
+before anything else happens. `sim.faults.address_histories` has the outages at that moment.
 """
 
 from __future__ import annotations

@@ -39,7 +39,8 @@ class Reinstall(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        if "two-rings" not in simulation.scenario.allow or not simulation.is_in_agreement():
+        launched = [other for other in simulation.world.hosts if other.life and other.index not in simulation.retired]
+        if "two-rings" not in simulation.scenario.allow or host not in launched or not simulation.agree(launched):
             return False
         simulation.world.crash(host, power=True)
         simulation.expected.names.forget(host.index)
