@@ -22,7 +22,8 @@ def unreachable(network: Network) -> list[str]:
 
 @pytest.mark.parametrize("has_ring", [True, False])
 def test_warning_lasts_until_the_host_is_removed_and_it_can_rejoin(has_ring: bool) -> None:
-    network = Network("ppP", kernels=True)
+    """Hosts with an explicit count form no ring until an address is requested."""
+    network = Network("ppP", kernels=True, default_init=has_ring)
     if has_ring:
         network.do(Attach(H0, "first"))
     for _ in range(2):
