@@ -367,4 +367,4 @@ def test_mutant_that_grants_leased_addresses_is_detected(monkeypatch: pytest.Mon
             return original_answer(self, requester, send_request, **options)
 
     monkeypatch.setattr(SpaceGrants, "answer", grant_leased_addresses)
-    assert finds_a_double_owner(monkeypatch, first=10)
+    assert finds_a_double_owner(monkeypatch, first=49)

@@ -49,7 +49,7 @@ def test_a_first_slot_needs_its_owner_and_the_error_names_it() -> None:
     assert "(c)" in network.refusal(A)
 
 
-def test_the_slots_of_a_removed_host_can_be_leased_again() -> None:
+def test_the_slot_of_a_removed_host_is_leased_again_last() -> None:
     network = Network()
     network.start(C, SHOP)
     used = network.addresses(SHOP)
@@ -57,6 +57,11 @@ def test_the_slots_of_a_removed_host_can_be_leased_again() -> None:
     network.wait(70_000)
     network.perform(RemovePeers(A, (C,), force=False))
     network.wait(20_000)
+    owner, block = network.world.hosts[A], "10.47.255.192/26"
+    for number in range(SLOTS_MAX - 1):
+        network.simulation.new_user(owner, f"c{number}", is_attached=False)
+        network.simulation.command(owner, f"c{number}", "take", Allocate(f"c{number}", block))
+    network.wait(5_000)
     network.start(A, PROXY)
     assert [address % 1024 for address in network.addresses(PROXY)] == [used[0] % 1024]
 
