@@ -8,6 +8,7 @@ from itertools import combinations
 import pytest
 
 from sim.generate import FEATURES, PROFILES, SWARM, add_lans, draw, features_of
+from sim.generate_addresses import ADDRESSES, History, history_of
 from sim.scenario import HostSpec
 from sim.scenario_file import dump, load
 from sim.shrink_candidates import is_consistent
@@ -18,7 +19,8 @@ from tests.unit.sim.watched import A, B
 def test_hosts_that_must_converge_can_connect_and_the_scenario_can_be_stored(profile: str) -> None:
     for seed in range(20):
         scenario = draw(seed, profile)
-        assert is_consistent(scenario), seed
+        is_connected_by_a_step = profile == ADDRESSES and history_of(seed) is History.MERGE
+        assert is_consistent(scenario) != is_connected_by_a_step, seed
         assert load(dump(scenario)) == scenario, seed
 
 
