@@ -370,9 +370,8 @@ def test_forced_takeover_reports_its_ten_minute_wait_and_survives_a_restart() ->
 
 def test_restarting_a_container_on_a_removed_peer_resolves_its_address_conflict() -> None:
     cluster, h1, h2, dead = three_hosts()
-    dead.allocate("old")
-    cluster.settle()
     cluster.partition(dead)
+    dead.allocate("old")
     remove(h1, "h3")
     for index in range(40):
         h1.allocate(f"fill{index}")
