@@ -127,8 +127,7 @@ class ClaimUpkeep:
         for claim in (claim for claims in own.values() for claim in claims):
             if claim.host in claim.placed_on and claim.project in self.records:
                 placed.append(claim)
-            # The claim of a container that still runs keeps its name out of DNS.
-            elif is_needed(claim, held.get(claim.project, ())) or self.storage.containers_of(claim):
+            elif is_needed(claim, held.get(claim.project, ())) or self._is_needed_here(claim):
                 kept.append(claim)
         for copy in (claim for claim in published.values() if claim.peer != context.me):
             of_project = held[copy.project]
@@ -142,6 +141,11 @@ class ClaimUpkeep:
                 f"{claim.host}, because this host keeps only the newest {KEPT_MAX} claims without a placement",
             )
         return {claim.id: claim for claim in (*placed, *kept[:KEPT_MAX])}
+
+    def _is_needed_here(self, claim: DataClaim) -> bool:
+        """A container that still runs must stay out of DNS, and a service may return to a filled mount point."""
+        knows_mount_point = bool(claim.earlier) and claim.project in self.records
+        return knows_mount_point or bool(self.storage.containers_of(claim))
 
     def _write(self, wanted: Mapping[ClaimId, DataClaim], published: Mapping[ClaimId, DataClaim]) -> None:
         context = self._context

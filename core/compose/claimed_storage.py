@@ -18,6 +18,8 @@ Sightings = Mapping[str, Sighting]
 """By source."""
 EARLIER_MAX = 4
 """The directories that are remembered for a path: its disk, the bare mount point, and two more."""
+NO_DIRECTORY = "-"
+"""Stands among those for a path that does not exist. A directory that returns afterwards was only covered."""
 
 
 class State(Enum):
@@ -209,7 +211,8 @@ def _next(identity: str, storage: Storage, sighting: Sighting, use: Use) -> Stor
         row = VOLUME_TRANSITIONS[_volume_finding(sighting)]
     state = row[list(State).index(storage.state)]
     if storage.earlier or sighting.covers or state in (MISSING, LOST):
-        seen = [directory for directory in (sighting.covers, sighting.directory) if directory]
+        present = NO_DIRECTORY if is_path(identity) and not sighting.inode else sighting.directory
+        seen = [directory for directory in (sighting.covers, present) if directory]
         others = [directory for directory in storage.earlier if directory not in seen]
         storage = replace(storage, earlier=(*others, *seen)[-EARLIER_MAX:])
     storage = replace(storage, state=state)

@@ -29,6 +29,8 @@ RARE = {
     "the same under a new name, on a blank disk": 322665,
     "a restored journal with a link to a removed host": 322806,
     "a second database under a former name, on a host without a placement": 332503,
+    "a filled mount point that a blank disk has covered": 330401,
+    "a filled mount point after a move there and back": 330431,
     "a forced start beside a renamed service": 302665,
 }
 """Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""
