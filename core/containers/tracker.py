@@ -285,13 +285,19 @@ class Tracker(Component):
         for _ in range(OWNERS_MAX):
             owner = self._containers.get(description.network_owner)
             if owner is None:
-                return self.is_complete
+                # Docker records a name instead of the ID if the owner was created after its sidecar.
+                return self.is_complete and not self._has_owner(inode)
             description = owner.description
             if description is None:
                 return False
             if not description.network_owner:
                 return description.state == STOPPED or description.netns_inode not in (0, inode)
         return False
+
+    def _has_owner(self, inode: int) -> bool:
+        """Return whether a container that is no sidecar runs in a network namespace. O(containers)."""
+        described = (container.description for container in self._containers.values())
+        return any(it is not None and it.netns_inode == inode and not it.network_owner for it in described)
 
     def _own_key(self, peer: PeerName, key: str, _record: OwnFact) -> tuple[str, ...]:
         return (key,) if peer == self._context.me else ()

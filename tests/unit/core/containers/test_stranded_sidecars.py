@@ -76,6 +76,13 @@ def test_owner_whose_namespace_is_not_known_strands_nothing(state: str) -> None:
     assert published(host) is None
 
 
+def test_sidecar_that_knows_its_owner_by_name_is_stranded_only_once_that_has_left(host: ListingHost) -> None:
+    start_sidecar(host, OLD, "early", "name-vpn")
+    assert not any("name-early" in problem.result for problem in unhealthy_containers(host.replica.facts, [ME]))
+    start_owner(host, NEW)
+    assert published(host, "early") == (UNHEALTHY, ())
+
+
 def test_sidecar_on_the_hosts_network_needs_no_owner(host: ListingHost) -> None:
     start_sidecar(host, 0, "monitor", "removed")
     assert published(host, "monitor") is None
