@@ -166,7 +166,9 @@ class Monitor:
         elif kind == rtnl.RTM_NEWADDR:
             is_ours = _name_of(_index_of_address(body)) in (self._bridge, self._port)
         elif kind in TC_CHANGES:
-            is_ours = _name_of(TCMSG.unpack_from(body)[1]) == self._bridge
+            # The filters of a shared block have the index -1.
+            index = TCMSG.unpack_from(body)[1]
+            is_ours = index > 0 and _name_of(index) == self._bridge
         elif kind == rtnl.RTM_DELRULE:
             is_ours = egress_policy.is_our_routing_rule(interfaces.parse_rule(body))
         else:

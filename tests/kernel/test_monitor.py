@@ -49,3 +49,12 @@ def test_monitor_reports_external_link_changes_but_not_the_agents_own(host: Host
         sh("ip", "-n", host.name, "link", "set", "weave", state)
         assert read(host, monitor, EVERYTHING) == EVERYTHING
     monitor.close()
+
+
+def test_monitor_ignores_the_filters_of_a_shared_block(host: Host) -> None:
+    sh("ip", "-n", host.name, "link", "add", "uplink", "type", "veth", "peer", "name", "uplink-peer")
+    sh("tc", "-n", host.name, "qdisc", "add", "dev", "uplink", "ingress_block", "22", "clsact")
+    monitor = host.run(Monitor)
+    sh("tc", "-n", host.name, "filter", "add", "block", "22", "u32", "match", "u32", "0", "0")
+    assert host.run(monitor.read) == Part()
+    monitor.close()
