@@ -7,7 +7,7 @@ nobody, so it is attributed to the host whose record arrived here first.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
@@ -57,7 +57,7 @@ def policy_keys(evidence: Evidence, what: str) -> list[str]:
 def policy_steps(evidence: Evidence, key: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the changes of a policy, newest first."""
     facts = {fact.peer: fact for fact in evidence.live(PolicyRecord) if fact.key == key and is_valid(key, fact.body)}
-    winner = facts[PeerName(RecordRegister({peer: fact.body for peer, fact in facts.items()}).heads[0])]
+    winner = facts[_holder_in_force({peer: fact.body for peer, fact in facts.items()})]
     writes = (fact for fact in _originals(evidence, PolicyRecord) if fact.key == key)
     changes = {_id(fact): _policy_change(evidence, fact) for fact in writes}
     # The winner comes first, whatever the clocks of the writers show.
@@ -106,6 +106,14 @@ def changes_by(evidence: Evidence, peer: PeerName) -> list[Step]:
 
 def _known_policies(evidence: Evidence) -> list[str]:
     return sorted({fact.key: None for fact in evidence.live(PolicyRecord) if is_valid(fact.key, fact.body)})
+
+
+def _holder_in_force(records: Mapping[PeerName, PolicyRecord]) -> PeerName:
+    """Each Kubernetes cluster has its own winner, and the policy is defined as long as one of them is no removal."""
+    clusters = sorted({record.cluster: None for record in records.values() if record.cluster}) or [""]
+    groups = ({peer: it for peer, it in records.items() if it.cluster in ("", cluster)} for cluster in clusters)
+    winners = [PeerName(RecordRegister(group).heads[0]) for group in groups]
+    return max(winners, key=lambda peer: bool(records[peer].document))
 
 
 def _originals(evidence: Evidence, kind: type[R]) -> Iterable[ParsedFact[R]]:

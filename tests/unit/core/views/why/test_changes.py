@@ -118,6 +118,14 @@ def test_a_copy_from_kubernetes_is_not_a_change_of_its_node(network: Network) ->
     assert not any("policy" in line for line in lines(network.why("bob")))
 
 
+def test_a_policy_that_one_of_two_clusters_has_removed_is_still_defined(network: Network) -> None:
+    network.write(BOB, put(GUARD, PolicyRecord(1, "{}", "kubernetes", network.now_ms, "east")))
+    network.write(CAT, put(GUARD, PolicyRecord(2, "", "kubernetes", network.now_ms, "west")))
+    explanation = network.why("shop/guard")
+    assert explanation.headline == "the policy shop/guard is defined"
+    assert lines(explanation)[0].startswith("bob copied the policy")
+
+
 def test_a_host_lists_the_exports_that_it_defined_and_removed(network: Network) -> None:
     export = ServiceRecord("web", 1, "export", "tcp", 80, (), ("web:80",), (), "", network.now_ms, writer=BOB)
     network.write(BOB, put(service_key("web"), export))
