@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.compose.claimed_storage import State, Storage, Use, first_seen, observed, resumed, storage_of
+from core.compose.claimed_storage import State, Storage, Use, first_seen, observed, resumed, storage_of, with_earlier_of
 from core.compose.claims import REPLACED_MAX, DataClaim, in_force, next_generation, replacing
 from core.containers.description import Sighting
 
@@ -45,6 +45,16 @@ def test_a_directory_is_missing_unless_its_service_has_emptied_it() -> None:
     assert after(DIRECTORY, Sighting("/d", False, inode=7)) == (True, True, False)
     assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True) == (True, True, False)
     assert after(DIRECTORY, Sighting("/d", False, inode=8), is_running=True, has_started=True) == (True, True, True)
+
+
+def test_a_new_claim_remembers_a_mount_point_while_its_path_is_unused() -> None:
+    bare = Sighting("/d", False, inode=8, directory="mount point")
+    forced = replace(DIRECTORY, generation=2, used=(), inodes=())
+    claim = with_earlier_of(forced, [observed(DIRECTORY, {"/d": bare}, Use())])
+    for has_files in (False, True):
+        claim = observed(claim, {"/d": Sighting("/d", has_files, inode=9, directory="blank disk")}, Use())
+    assert after(claim) == (True, False, False)
+    assert after(claim, replace(bare, is_present=True)) == (True, True, True)
 
 
 def in_state(state: State, identity: str) -> DataClaim:

@@ -15,6 +15,7 @@ from adapters.tools.compose import agent
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.risks import refusal
+from adapters.tools.compose.whereabouts import whereabouts
 from core.compose.claims import DataClaim
 from tests.unit.adapters.tools.compose.situations import (
     NAMED,
@@ -25,8 +26,10 @@ from tests.unit.adapters.tools.compose.situations import (
     bind,
     copied,
     here,
+    on,
     plan,
     shop,
+    situation,
     with_files,
 )
 
@@ -139,6 +142,13 @@ def test_a_renamed_service_inherits_the_claim_by_its_storage() -> None:
     project = shop(db=None, postgres={"volumes": [NAMED]})
     assert "The data of db was last used on lost" in text(plan("a", project, claims=[claim("lost")]))
     assert plan("a", project, claims=[claim("lost", storage=("shop_other",))]).risks == []
+
+
+def test_only_the_service_that_mounts_a_departed_ones_storage_is_its_successor() -> None:
+    project = shop(db=None, postgres={"volumes": [NAMED]}, files=bind("/srv/media"))
+    known = situation(claims=[claim("b", "a")], **on("b", has_data=True))
+    former = {name: whereabouts(project, name, ["a", "b="], known) for name in ("postgres", "files")}
+    assert {name: it and it.former_names for name, it in former.items()} == {"postgres": ("db",), "files": ()}
 
 
 def test_the_list_has_the_claims_that_no_container_implies() -> None:
