@@ -52,6 +52,16 @@ def test_a_revoked_host_that_keeps_dialling_is_only_a_notice() -> None:
     assert Problem.HOST_REVOKED in [problem.kind for problem in snapshot_of(network, C).problems]
 
 
+def test_a_host_that_dials_a_revoked_one_is_advised_to_forget_it() -> None:
+    network = Network(purge_ms=DAY_MS)
+    network.do(Revoke(A, B), wait_ms=HELD_MS)
+    advice = ""
+    for _ in range(10):
+        network.wait(1_000)
+        advice += "".join(problem.advice for problem in snapshot_of(network, C).problems)
+    assert "weave forget" in advice
+
+
 def test_only_the_host_that_dials_is_advised_to_forget() -> None:
     network = Network()
     network.do(Join(D, A), wait_ms=20_000)
@@ -74,6 +84,13 @@ def test_rmpeer_does_not_wait_for_a_revoked_host_and_its_advice_works() -> None:
     assert "c cannot be removed safely without b: a revoked host" in refusal
     assert "'weave rmpeer c b'" in refusal
     assert run(network, A, events.RemovePeers(("c", "b"), False)).count("IPs taken over") == 2
+
+
+def test_a_forced_rmpeer_is_not_refused_because_of_a_revoked_host() -> None:
+    network = Network(purge_ms=DAY_MS)
+    network.do(Revoke(A, B))
+    network.do(CutPower(C), wait_ms=HELD_MS)
+    assert "IPs of c will be taken over" in run(network, A, events.RemovePeers(("c",), True), wait_ms=HELD_MS)
 
 
 def test_rmpeer_does_not_ask_for_the_start_of_a_host_that_is_revoked_meanwhile() -> None:
