@@ -71,6 +71,16 @@ def test_wait_for_a_hanging_daemon_is_announced_once(
     assert capsys.readouterr() == ("", "")
 
 
+def test_request_that_has_ended_is_not_announced_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(slow_requests, "QUERY_S", 3600.0)
+    before = threading.enumerate()
+    with slow_requests.announced("unix:///prompt", "GET", None):
+        (timer,) = (it for it in threading.enumerate() if isinstance(it, threading.Timer) and it not in before)
+    is_cancelled = timer.finished.is_set()
+    timer.cancel()
+    assert is_cancelled
+
+
 def test_missing_tls_certificate_error_includes_the_path(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in (("HOST", "tcp://127.0.0.1:1"), ("TLS_VERIFY", "1"), ("CERT_PATH", str(tmp_path))):
         monkeypatch.setenv(f"DOCKER_{name}", value)

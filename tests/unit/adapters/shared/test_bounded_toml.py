@@ -40,3 +40,9 @@ def test_strings_and_comments_do_not_count_and_hide_no_key(value: str) -> None:
     assert parse_toml(f"x = {value}") == tomllib.loads(f"x = {value}")
     with pytest.raises(ValueError, match="a dotted key"):
         parse_toml(f"x = {{y = {value}, z{'.a' * KEY_PARTS_MAX} = 1}}")
+
+
+def test_comment_neither_counts_nor_opens_a_string() -> None:
+    assert parse_toml(f"x = 1 # {DOTS}") == {"x": 1}
+    with pytest.raises(ValueError, match="a dotted key"):
+        parse_toml(f"# '''\nz{'.a' * KEY_PARTS_MAX} = 1")

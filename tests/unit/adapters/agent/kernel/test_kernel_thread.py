@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from types import SimpleNamespace
 
 import pytest
 
 from adapters.agent.kernel import kernel_thread
 from adapters.agent.kernel.kernel_thread import KernelThread
 from core.events import Event, KernelDumped
-from core.kernel.objects import Done, Identity, KernelObject, Op, OpResult
+from core.kernel.objects import Done, Identity, KernelObject, Op, OpResult, Verb
 from core.kernel.scope import HOST_SCOPE, Part
 from core.types import ShortId
 from tests.support.timeouts import UNIT_TIMEOUT_S
@@ -132,3 +133,18 @@ def test_call_that_does_not_return_is_an_alarm_until_it_does(monkeypatch: pytest
     outcome_of(BlockedKernel(), lambda thread: (threads.append(thread), thread.observe())[1])
     assert alarms == ["cannot read kernel state: an operation has been blocked for over 0 s"]
     assert list(threads[0].problems()) == []
+
+
+def test_long_batch_that_makes_progress_is_no_alarm(monkeypatch: pytest.MonkeyPatch) -> None:
+    threads: list[KernelThread] = []
+    alarms: list[list[object]] = []
+    monkeypatch.setattr(kernel_thread, "time", SimpleNamespace(monotonic=lambda: len(alarms) * kernel_thread.STUCK_S))
+
+    class SlowKernel(Kernel):
+        def execute(self, op: Op) -> OpResult:
+            alarms.append(list(threads[0].problems()))
+            return super().execute(op)
+
+    ops = (Op(Verb.REMOVE, OBJECTS[0]),) * 3
+    outcome_of(SlowKernel(), lambda thread: (threads.append(thread), thread.execute(ops))[1])
+    assert alarms == [[], [], []]
