@@ -170,6 +170,22 @@ def test_client_that_sends_a_message_is_disconnected(size: int, caplog: pytest.L
     assert not caplog.records
 
 
+def test_pings_are_answered_no_faster_than_heartbeats_are_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
+
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.ws_connect("/picture/live", autoping=False) as stream:
+            for _ in range(100):
+                await stream.ping()
+            kinds: list[WSMsgType] = []
+            while kinds.count(WSMsgType.PONG) < 10:
+                kinds.append((await stream.receive(timeout=20)).type)
+                assert not stream.closed
+            assert kinds[kinds.index(WSMsgType.PONG) :].count(WSMsgType.TEXT) >= 2
+
+    run(test)
+
+
 def test_client_that_stops_reading_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "STUCK_S", 0.2)
 
