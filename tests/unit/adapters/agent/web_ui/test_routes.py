@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 from aiohttp import ClientSession, ClientTimeout, ClientWebSocketResponse, WSMsgType, WSServerHandshakeError, web
 
 from adapters.agent.http.cross_site import HEADERS, guarded
+from adapters.agent.web_ui import event_stream
 from adapters.agent.web_ui import routes as paths
 from adapters.agent.web_ui.event_stream import DrawMap, EventStream
 from adapters.agent.web_ui.past_snapshots import TopologyHistory
@@ -182,6 +184,24 @@ def test_pings_are_answered_no_faster_than_heartbeats_are_sent(monkeypatch: pyte
                 kinds.append((await stream.receive(timeout=20)).type)
                 assert not stream.closed
             assert kinds[kinds.index(WSMsgType.PONG) :].count(WSMsgType.TEXT) >= 2
+
+    run(test)
+
+
+def test_refused_client_that_ignores_the_close_frame_holds_no_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
+    monkeypatch.setattr(event_stream, "CLIENTS_MAX", 1)
+
+    async def test(session: ClientSession, _topology: FakeTopology, _page: WebUiRoutes) -> None:
+        async with session.ws_connect("/picture/live") as admitted:
+            await next_event(admitted, "picture")
+            reader, writer = await asyncio.open_connection(*admitted.get_extra_info("peername"))
+            with contextlib.closing(writer):
+                writer.write(LIVE_REQUEST)
+                await reader.readuntil(b"close one of them")
+                for _ in range(20):
+                    await next_event(admitted, "heartbeat")
+                assert reader.at_eof()
 
     run(test)
 
