@@ -454,7 +454,7 @@ export class Details {
     };
     const linesOf = (entry) => [
       ...this.some(model.containersIn(entry.containers)),
-      ...firstLines(otherPeers(entry), String),
+      ...firstLines(otherPeers(entry, model), String),
       element("div", { class: "hint" }, scopeOf(entry, namesOf)),
     ];
     return entries.length ? firstLines(entries, linesOf) : "none";

@@ -14,7 +14,7 @@ const yesNo = (value) => (value === null || value === undefined ? "" : value ? "
 
 // The containers in a list of `peer\tcontainer`, or the text that takes its place.
 const among = (list, model) => (isListed(list) ? namesOf(model.containersIn(list), model) : list);
-const accessOf = (entries, model) => accessText(entries, (list) => among(list, model), NAMES_MAX);
+const accessOf = (entries, model) => accessText(entries, model, (list) => among(list, model), NAMES_MAX);
 const namesOf = (keys, model) => firstOf(keys.map((key) => called(model.section("containers").get(key))));
 const firstOf = (names) => {
   if (names.length > NAMES_MAX) return `${names.slice(0, NAMES_MAX).join(" ")} and ${names.length - NAMES_MAX} more`;

@@ -147,6 +147,11 @@ export class Model {
     return [...new Set((list || []).flatMap((id) => this.byId.get(id) || []))];
   }
 
+  // The hosts whose own addresses are in such a list.
+  hostsIn(list) {
+    return list.map((id) => id.split("\t")).filter(([, holder]) => holder === EXPOSED).map(([peer]) => peer);
+  }
+
   // Whether this host has a route to a peer, and so knows that peer's routes.
   isRouted(peer) {
     const item = this.section("peers").get(peer);

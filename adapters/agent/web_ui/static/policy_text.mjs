@@ -12,9 +12,10 @@ export const selectedBy = (policy) => (isListed(policy.selects) ? policy.selects
 export const peersIn = (entries) => (isListed(entries) ? entries.flatMap((entry) => entry.containers) : []);
 
 // The peers of an entry that are not named containers.
-export function otherPeers(entry) {
+export function otherPeers(entry, model) {
+  const hosts = model.hostsIn(entry.containers).map((peer) => `host ${model.label(peer)}`);
   const addresses = entry.addresses.map((range) => EVERY_ADDRESS[range] || `external ${range}`);
-  return entry.has_all_neighbours ? ["all containers on a shared network", ...addresses] : addresses;
+  return [...(entry.has_all_neighbours ? ["all containers on a shared network"] : []), ...hosts, ...addresses];
 }
 
 // The ports of an entry, and the selected containers to which it is limited. `namesOf` words a list of containers.
@@ -23,11 +24,11 @@ export function scopeOf(entry, namesOf) {
 }
 
 // One direction as a line of text, with at most `shown` entries, and as many addresses in each.
-export function accessText(entries, namesOf, shown) {
+export function accessText(entries, model, namesOf, shown) {
   if (!isListed(entries)) return entries;
   const first = (items, separator) => items.slice(0, shown).join(separator) + (items.length > shown ? ` and ${items.length - shown} more` : "");
   const textOf = (entry) => {
-    const peers = [entry.containers.length && namesOf(entry.containers), first(otherPeers(entry), ", ")];
+    const peers = [model.containersIn(entry.containers).length && namesOf(entry.containers), first(otherPeers(entry, model), ", ")];
     return `${peers.filter(Boolean).join(", ")} ${scopeOf(entry, namesOf)}`;
   };
   return first(entries.map(textOf), "; ") || "none";

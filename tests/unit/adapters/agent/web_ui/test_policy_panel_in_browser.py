@@ -5,10 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from ipaddress import ip_address
 from urllib.parse import quote
 
 import pytest
 
+from core.attach.exposure import HOST_NETNS
+from core.events import AttachRequested
+from core.kernel.plan import EXPOSED
 from core.views import policy_access
 from core.views.snapshot import Snapshot
 from core.views.topology_map.build_snapshot import draw
@@ -19,7 +23,7 @@ from tests.unit.adapters.agent.web_ui.pages import await_text, column, navigate,
 from tests.unit.adapters.agent.web_ui.sample_network import Sample
 from tests.unit.core.policy.policy_host import policy
 from tests.unit.core.views.policy_cases import CASES, DB_ADMITS_WEB
-from tests.unit.core.views.policy_report.shop import Shop, block, protecting
+from tests.unit.core.views.policy_report.shop import Shop, block, protecting, service
 
 pytestmark = [
     pytest.mark.system,
@@ -101,6 +105,18 @@ def test_the_open_panel_follows_a_policy_at_the_other_end(browser: Browser) -> N
         shop.apply(protecting("web", policyTypes=["Egress"]))
         agent.snapshots.append(shop.snapshot())
         await_text(browser, "details", "Ingress from none")
+
+
+@pytest.mark.parametrize(("is_alone", "peers"), [(True, "host vps"), (False, "shop-web-1 host vps")])
+def test_an_exposed_host_that_can_connect_is_listed(browser: Browser, is_alone: bool, peers: str) -> None:
+    shop = Shop()
+    address = ip_address(shop.web.addresses["shop_default"]) + 7
+    shop.vps.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (f"{address}/24",), False))
+    shop.apply(protecting("db", {"from": [block(f"{address}/32"), *([] if is_alone else [service("web")])]}))
+    with showing(browser, shop, "shop/db"):
+        assert browser.evaluate(ROWS_SCRIPT)["Ingress from"] == f"{peers} on all ports"
+        navigate(browser, "list=policies")
+        assert column(browser, 3)[0].replace(",", "") == f"{peers} on all ports"
 
 
 def test_long_entries_fit_on_a_phone(browser: Browser) -> None:
