@@ -119,6 +119,8 @@ export function encryptionOf(link) {
 // The agent records when it lost the route to a host, which takes up to two minutes after the last contact.
 export function lastContact(peer, model) {
   if (peer.is_me) return "";
+  // The agent may have been down at a past time, which the history does not record.
+  if (peer.is_reachable && model.isPast) return "not recorded";
   if (peer.is_reachable) return model.isCurrent ? "now" : `${clock(model.atMs)} UTC`;
   if (peer.lost_at_ms) return `before ${clock(peer.lost_at_ms)} UTC`;
   return model.isCurrent ? "moments ago" : `before ${clock(model.atMs)} UTC`;

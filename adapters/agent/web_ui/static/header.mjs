@@ -38,6 +38,8 @@ function counts(model) {
 function healthBadge(model, choose) {
   if (model.isStale) return badge("status unknown", "neutral");
   const worst = worstOf(model);
+  // The history has no local alarms, and does not record when the agent was down.
+  if (!worst && model.isPast) return badge("no problem recorded", "neutral");
   if (!worst) return model.host.in_sync ? badge("healthy", "good") : badge("catching up", "neutral");
   const properties = { type: "button", class: `badge ${worst.level}`, title: "Show the details", data: { key: "health" }, onclick: () => choose(worst.thing) };
   return element("button", properties, element("span", {}, worst.text), worst.others ? element("b", {}, `+${worst.others}`) : null);

@@ -97,7 +97,7 @@ def test_copied_url_shows_the_state_and_the_events_of_the_step_back(tab: Browser
 
 
 def test_url_keeps_the_milliseconds(tab: Browser, url: str) -> None:
-    await_text(await_past(show(tab, f"{url}#at={iso(LOST_MS - 1)}")), "health", "healthy")
+    await_text(await_past(show(tab, f"{url}#at={iso(LOST_MS - 1)}")), "health", "no problem recorded")
     await_text(navigate(tab, f"at={iso(LOST_MS)}"), "health", "shop is down")
     assert text_of(await_past(show(tab, tab.evaluate("location.href"))), "health").startswith("shop is down")
 
@@ -120,7 +120,7 @@ def test_past_has_addresses_and_claims_nothing_about_the_present(tab: Browser, u
     assert not [label for label in labels if "waiting" in label]
     await_text(navigate(tab, f"container=shop-web-1&at={iso(APPLIED_MS)}"), "details", "CONTAINER")
     assert "Waiting for" not in details(tab)
-    await_text(navigate(tab, f"host=home&at={iso(APPLIED_MS)}"), "details", f"Last contact {clock(APPLIED_MS)}")
+    await_text(navigate(tab, f"host=home&at={iso(APPLIED_MS)}"), "details", "Last contact not recorded")
     await_text(navigate(tab, f"link=vps&to=home&at={iso(APPLIED_MS)}"), "details", "LINK")
     assert "Rate" not in details(tab)
 
