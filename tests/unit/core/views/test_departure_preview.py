@@ -163,6 +163,13 @@ def test_a_client_that_a_policy_blocks_loses_nothing() -> None:
     assert items(removal_of_home(shop))[-1] == "shop/web on vps can no longer reach shop/db on home"
 
 
+def test_a_client_loses_nothing_with_a_stopped_server_that_is_still_attached() -> None:
+    shop = Shop()
+    shop.db.change(state="stopped")
+    shop.wait()
+    assert cuts(shop.home) == []
+
+
 def test_a_client_on_an_unreachable_host_loses_nothing() -> None:
     shop = busy_shop()
     shop.disconnect()

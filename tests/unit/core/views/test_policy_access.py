@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from ipaddress import ip_address
 
 import pytest
 
+from core.attach.exposure import HOST_NETNS
 from core.containers.description import Endpoint
+from core.events import AttachRequested, SetWorkload
+from core.kernel.plan import EXPOSED
 from core.views import policy_access as module
+from core.views.paths import reachability
 from core.views.paths.known_containers import known_containers
 from core.views.paths.paths import Paths
 from core.views.policy_access import NAMES_MAX, AccessCache, Omission, PolicyAccess, policy_access
@@ -56,6 +61,7 @@ def test_a_direction_that_a_policy_does_not_cover_is_not_called_open() -> None:
         ([block("192.0.2.0/25"), block("192.0.2.128/25")], ["192.0.2.0/24"]),
         ([block("192.0.2.0/24", "192.0.2.64/26")], ["192.0.2.0/26", "192.0.2.128/25"]),
         ([block("192.0.2.0/24", "192.0.2.0/26")], ["192.0.2.64-192.0.2.255"]),
+        ([block("192.0.2.64/26"), block("192.0.2.128/26")], ["192.0.2.64-192.0.2.191"]),
         ([block("0.0.0.0/0", "10.32.0.0/12", "10.48.0.0/12")], ["0.0.0.0/0"]),
     ],
 )
@@ -99,6 +105,43 @@ def test_a_default_route_that_no_policy_covers_is_open() -> None:
     shop.web.change(endpoints=(*(it for it in shop.web.description.endpoints if it.is_ours), macvlan))
     shop.apply(protecting("web", policyTypes=["Egress"]))
     assert entries(shop, "shop/web", "egress") == [(["0.0.0.0/0"], "all ports")]
+
+
+def test_a_named_port_has_the_number_of_each_server() -> None:
+    shop = Shop()
+    for number, (name, ports) in enumerate({"client": (), "one": ("http=80/tcp",), "two": ("http=81/tcp",)}.items()):
+        shop.vps.attach(name, addresses=(f"10.40.1.{number + 1}/24",))
+        shop.vps.command(SetWorkload(name, "default", name, name, (f"app={name}",), ports))
+    spec = {"podSelector": {"matchLabels": {"app": "client"}}, "egress": [{"ports": [{"port": "http"}]}]}
+    shop.apply(policy("client", spec))
+    assert sorted(entries(shop, "default/client", "egress")) == [
+        (["default/one"], "80/tcp"),
+        (["default/two"], "81/tcp"),
+    ]
+
+
+def hosts_in(shop: Shop, title: str, direction: str) -> list[str]:
+    access = getattr(access_of(shop, title), direction)
+    return [peer for entry in access for peer, holder in entry.containers if holder == EXPOSED[0]]
+
+
+def test_a_host_is_a_client_only_of_containers_on_other_hosts() -> None:
+    shop = Shop()
+    cidr = f"{ip_address(shop.web.addresses['shop_default']) + 7}/24"
+    shop.vps.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (cidr,), False))
+    shop.apply(protecting("db", {}), protecting("web", {}))
+    assert hosts_in(shop, "shop/db", "ingress") == [shop.vps.replica.config.peer]
+    assert hosts_in(shop, "shop/web", "ingress") == []
+
+
+def test_a_host_that_has_an_address_only_for_services_is_no_destination(monkeypatch: pytest.MonkeyPatch) -> None:
+    shop = Shop()
+    cidr = f"{ip_address(shop.web.addresses['shop_default']) + 7}/24"
+    shop.vps.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (cidr,), False))
+    shop.apply(protecting("db", egress=[{}]))
+    assert hosts_in(shop, "shop/db", "egress") == [shop.vps.replica.config.peer]
+    monkeypatch.setattr(reachability, "exposed_addresses", lambda *_: ())
+    assert hosts_in(shop, "shop/db", "egress") == []
 
 
 def test_an_entry_names_the_selected_containers_unless_it_holds_for_all() -> None:
@@ -172,3 +215,12 @@ def test_the_lists_are_computed_again_for_a_container_or_a_policy_but_not_for_an
         assert results[-2] != results[-1] == policy_access(shop.snapshot())
     shop.disconnect()
     assert cache.of(shop.snapshot()) is results[-1]
+
+
+def test_the_lists_are_computed_again_when_a_container_gets_another_default_route() -> None:
+    shop, cache = Shop(), AccessCache()
+    shop.apply(protecting("web", policyTypes=["Egress"]))
+    before = cache.of(shop.snapshot())
+    macvlan = Endpoint("lan", cidr="192.168.7.2/24", has_gateway=True)
+    shop.web.change(endpoints=(macvlan, *(replace(it, has_gateway=False) for it in shop.web.description.endpoints)))
+    assert before != cache.of(shop.snapshot()) == policy_access(shop.snapshot())
