@@ -17,6 +17,7 @@ from sim.actions import (
     HostIndex,
     Reinstall,
     ReleaseAddresses,
+    ResetHost,
     Split,
     Start,
     StartPluginContainer,
@@ -24,9 +25,11 @@ from sim.actions import (
 from sim.generate_addresses import ADDRESSES, History, history_of
 from sim.run import run_seed
 from sim.scenario import HostSpec
+from sim.world.names import peer_name
 from tests.sim.turnover import Network
 
 H0, H1, H2, H3 = map(HostIndex, range(4))
+PURGE_MS, PURGED_S = 8_000, 90
 
 
 def star(count: int, **joiner: object) -> tuple[HostSpec, ...]:
@@ -35,8 +38,8 @@ def star(count: int, **joiner: object) -> tuple[HostSpec, ...]:
 
 def two_pairs(**settings: object) -> Network:
     hosts = (*star(2), HostSpec("h2"), HostSpec("h3", (H2,)))
-    hosts = tuple(replace(host, plugin=bool(settings)) for host in hosts)
-    return Network("p", hosts=hosts, allow=("two-rings",), **settings)  # type: ignore[arg-type]
+    hosts = tuple(replace(host, plugin="kernels" in settings) for host in hosts)
+    return Network("p", hosts=hosts, **{"allow": ("two-rings",), **settings})  # type: ignore[arg-type]
 
 
 def rings(network: Network) -> list[tuple[str, ...]]:
@@ -117,6 +120,17 @@ def test_host_that_has_missed_a_merge_follows_and_yields_a_duplicate(absent: Hos
     assert len(rings(network)) == 1
     assert network.address(absent, "late") != duplicate
     assert network.shows(absent, "alarms") == ()
+
+
+def test_used_ring_does_not_follow_a_first_host_that_was_reset_and_purged() -> None:
+    network = two_pairs(purge_ms=PURGE_MS, allow=("amnesia", "two-rings"))
+    network.do(AllocateAddresses(H1, ("db",)), AllocateAddresses(H3, ("web",)))
+    before = rings(network)
+    network.do(ResetHost(H0), then_s=PURGED_S)
+    assert not network.replica(H1).store.incarnations(peer_name(H0))
+    network.do(Split((H1,)), Start(H0), ConnectTo(H0, H2))
+    network.do(Heal(), ConnectTo(H1, H0), then_s=20)
+    assert sorted(rings(network)) == before
 
 
 def test_host_that_is_down_neither_holds_up_a_merge_nor_raises_an_alarm() -> None:

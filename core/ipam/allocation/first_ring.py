@@ -84,12 +84,16 @@ class FirstRing(Component):
 
     def _rings_to_follow(self, bootstrap: Bootstrap) -> Iterator[str]:
         """Yield the other rings to which our first host has moved, or any former member if this host is the last."""
-        membership, facts = bootstrap.membership, self._context.facts
+        membership, facts, ring = bootstrap.membership, self._context.facts, bootstrap.ring
+        assert ring is not None, "there is one to leave"
+        # A first host that was reset or removed has lost the lowest address. After a purge, nothing else shows that.
+        is_founder_owner = ring.view().owner_at(ring.universe.parts[0].lo) == ring.sole_founder
         is_last, prefix = membership.count(membership.ring) == 1, ring_prefix(membership.ring)
         for peer, home in membership.peers_on_other_rings().items():
             has_left_us_alone = is_last and any(key.startswith(prefix) for key, _ in facts.of(peer, RingClaim))
             # A host that was reset or reinstalled may be in any ring, and does not speak for its former network.
-            if (bootstrap.names == (peer,) or has_left_us_alone) and bootstrap.may_vote(peer):
+            is_first_host = is_founder_owner and peer == ring.sole_founder
+            if (is_first_host or has_left_us_alone) and bootstrap.may_vote(peer):
                 yield home.ring
 
     def _switch(self, names: tuple[str, ...], why: str) -> None:
