@@ -17,6 +17,7 @@ from sim.actions import (
     HostIndex,
     Reinstall,
     ReleaseAddresses,
+    RemovePeers,
     ResetHost,
     Split,
     Start,
@@ -131,6 +132,15 @@ def test_used_ring_does_not_follow_a_first_host_that_was_reset_and_purged() -> N
     network.do(Split((H1,)), Start(H0), ConnectTo(H0, H2))
     network.do(Heal(), ConnectTo(H1, H0), then_s=20)
     assert sorted(rings(network)) == before
+
+
+@pytest.mark.parametrize("has_missed_merge", [False, True])
+def test_host_with_claims_in_an_abandoned_ring_is_purged(has_missed_merge: bool) -> None:
+    network = two_pairs(purge_ms=PURGE_MS)
+    network.do(AllocateAddresses(H2, ("web",)), ConnectTo(H1, H2), then_s=0 if has_missed_merge else 3)
+    network.do(CutPower(H0), then_s=65)
+    network.do(RemovePeers(H2, (H0,), False), then_s=PURGED_S)
+    assert not network.replica(H2).store.incarnations(peer_name(H0))
 
 
 def test_host_that_is_down_neither_holds_up_a_merge_nor_raises_an_alarm() -> None:
