@@ -61,8 +61,7 @@ def _first_outage(context: GeneratorContext) -> Steps:
     entropy, hosts = context.entropy, _hosts(context)
     yield from _launch(context, hosts)
     has_one_first_host = sum(not spec.targets for spec in context.simulation.scenario.hosts) == 1
-    is_early = has_one_first_host and entropy.random() < 0.5
-    if is_early:
+    if has_one_first_host and entropy.random() < 0.5:
         while not _have_met(context.simulation):
             yield POLL_MS
         yield entropy.randint(0, entropy.choice((0, 30, 300)))
@@ -70,9 +69,6 @@ def _first_outage(context: GeneratorContext) -> Steps:
         yield SETTLE_MS
     side = entropy.choice(([FIRST], entropy.sample(hosts, entropy.randint(1, len(hosts) - 1))))
     is_power_failure = entropy.random() < 0.3
-    if is_power_failure and is_early:
-        # What a host has just heard is not on its disk yet. Two that both forget the first host have not joined it.
-        side = side[:1]
     yield from map(CutPower, side) if is_power_failure else (Split(tuple(side)),)
     yield entropy.choice((0, 5_000))
     yield from _allocate(context, hosts)

@@ -165,6 +165,9 @@ class Host:
     def reachable(self, peer: PeerName) -> bool:
         return self.cluster.can_reach(self.name, peer)
 
+    def is_joining(self) -> bool:
+        return False
+
     def connection_to(self, peer: PeerName) -> LinkId | None:
         return self.connections.get(peer)
 

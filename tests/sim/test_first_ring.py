@@ -7,12 +7,14 @@ from dataclasses import replace
 import pytest
 
 from core.facts.types import TentativeRecord
+from core.ipam.ring.bootstrap import JOIN_MS
 from core.ipam.ring.first_block import OWNERS_MAX
 from sim.actions import (
     AllocateAddresses,
     Attach,
     ConnectTo,
     CutPower,
+    Delay,
     Heal,
     HostIndex,
     Reinstall,
@@ -59,6 +61,28 @@ def test_each_host_starts_its_first_container_alone() -> None:
     network.do(Split((H0,)), Split((H1,)), *(AllocateAddresses(host, ("web",)) for host in (H0, H1, H2)))
     first, *others = (network.address(host, "web") for host in (H0, H1, H2))
     assert (first, sorted(others)) == ("10.32.0.1", ["10.39.255.0", "10.40.0.0"])
+
+
+def chain() -> Network:
+    """Return a first host, and two hosts that are not running yet and each dial the one before."""
+    later = (HostSpec(f"h{n}", (HostIndex(n - 1),), starts=False) for n in (1, 2))
+    return Network("p", hosts=(HostSpec("h0"), *later))
+
+
+@pytest.mark.parametrize("requester", [H1, H2])
+def test_hosts_form_no_ring_of_their_own_while_one_is_connecting_to_its_target(requester: HostIndex) -> None:
+    network = chain()
+    network.do(AllocateAddresses(H0, ("db",)), Delay(H0, H1, 40_000, 0, 0))
+    network.do(Start(H1), Start(H2), AllocateAddresses(requester, ("web",)), then_s=1)
+    assert rings(network) == [(peer_name(H0),)]
+    assert network.address(requester, "web")
+
+
+@pytest.mark.parametrize("requester", [H1, H2])
+def test_target_that_does_not_respond_delays_the_vote_only_briefly(requester: HostIndex) -> None:
+    network = chain()
+    network.do(Split((H0,)), Start(H1), Start(H2), AllocateAddresses(requester, ("web",)), then_s=JOIN_MS / 1000 + 1)
+    assert network.address(requester, "web")
 
 
 def test_single_host_forms_no_ring_and_hosts_with_overlapping_quorums_wait_for_a_request() -> None:
