@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.facts.types import TentativeRecord
+from core.ipam.allocation.first_ring import FirstRing
 from core.ipam.ring.bootstrap import JOIN_MS
 from core.ipam.ring.first_block import OWNERS_MAX
 from sim.actions import (
@@ -24,6 +25,7 @@ from sim.actions import (
     Split,
     Start,
     StartPluginContainer,
+    Wipe,
 )
 from sim.generate_addresses import ADDRESSES, History, history_of
 from sim.run import run_seed
@@ -145,6 +147,43 @@ def test_host_that_has_missed_a_merge_follows_and_yields_a_duplicate(absent: Hos
     assert len(rings(network)) == 1
     assert network.address(absent, "late") != duplicate
     assert network.shows(absent, "alarms") == ()
+
+
+@pytest.mark.parametrize("mode", ["seed", "consensus"])
+def test_ring_of_a_host_with_ipalloc_init_is_never_tentative(mode: str) -> None:
+    network = Network("p", hosts=(HostSpec("h0", ring=mode),))
+    network.do(AllocateAddresses(H0, ("web",)))
+    network.do(ReleaseAddresses(H0, ("web",)))
+    assert not network.replica(H0).facts.has(TentativeRecord)
+
+
+def test_record_that_a_downgraded_host_has_left_hides_neither_a_split_nor_its_containers(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    network = two_pairs()
+    monkeypatch.setattr(FirstRing, "facts_changed", lambda _: None)
+    network.do(ConnectTo(H1, H2))
+    assert "IP allocation is split" in "".join(network.shows(H2, "alarms"))
+    network.do(AllocateAddresses(H0, ("web",)))
+    bootstrap = network.replica(H1).allocator.bootstrap
+    assert bootstrap is not None
+    assert not bootstrap.membership.is_tentative(bootstrap.membership.ring)
+
+
+def test_used_ring_does_not_follow_a_member_that_has_joined_another_network() -> None:
+    network = Network("p", hosts=(*star(3), HostSpec("h3")), allow=("two-rings",))
+    network.do(Split((H2, H3)), AllocateAddresses(H1, ("db",)), AllocateAddresses(H3, ("web",)), ConnectTo(H2, H3))
+    network.do(Heal(), then_s=20)
+    assert rings(network) == [(peer_name(H0),), (peer_name(H3),)]
+
+
+def test_used_ring_does_not_follow_a_reinstalled_first_host() -> None:
+    network = two_pairs(allow=("amnesia", "two-rings"))
+    network.do(AllocateAddresses(H1, ("db",)), AllocateAddresses(H3, ("web",)))
+    before = rings(network)
+    network.do(Split((H1,)), Wipe(H0), Start(H0), ConnectTo(H0, H2))
+    network.do(Heal(), ConnectTo(H1, H0), then_s=20)
+    assert sorted(rings(network)) == before
 
 
 def test_used_ring_does_not_follow_a_first_host_that_was_reset_and_purged() -> None:

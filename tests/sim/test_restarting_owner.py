@@ -6,6 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from core.ipam.ring.space_requests import REPEAT_MS
+from core.mesh.mesh import Mesh
+from core.protocol.messages import SpaceAsk, SpaceRefused
+from core.types import PeerName
 from sim.actions import Attach, HostIndex, Kill, Start
 from sim.run import Run
 from sim.scenario import HostSpec
@@ -37,6 +41,21 @@ def test_the_only_owner_is_asked_again_when_it_returns_behind_a_relay(back_ms: i
     run = Run(replace(build_scenario(3, 60, *steps), hosts=line, walls=((A, C), (C, A))))
     assert is_waiting(run, C, back_ms - 100)
     assert not is_waiting(run, C, back_ms + 5_000)
+
+
+def test_lost_relayed_request_is_repeated_during_the_backoff(monkeypatch: pytest.MonkeyPatch) -> None:
+    line = (HostSpec("h0"), HostSpec("h1", (A,)), HostSpec("h2", (B,)))
+    scenario = build_scenario(3, 60, (10_500, Attach(C, "web", "net:10.32.0.0/28")))
+    run = Run(replace(scenario, hosts=line, walls=((A, C), (C, A))))
+    run.until(10_000)
+
+    def drop(_mesh: Mesh, _peer: PeerName, _body: SpaceAsk | SpaceRefused) -> bool:
+        return True
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Mesh, "send_to", drop)
+        assert is_waiting(run, C, 23_000)
+    assert not is_waiting(run, C, 24_000 + REPEAT_MS)
 
 
 @pytest.mark.parametrize("stopped", [A, B])
