@@ -13,8 +13,10 @@ from core.facts.removed_peers import retire
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
 from core.views.containers import CONNECTED, host_states
 from core.views.departed_hosts import departed_hosts, without_departed
+from core.views.past_snapshot import past_snapshot
 from core.views.topology_map.event_log import describe_changes
 from core.views.topology_map.networks import all_subnets
+from core.views.topology_map.whole_map import map_of
 from core.views.why.explain import explain
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
@@ -42,9 +44,11 @@ def test_removed_host_is_gone_with_its_links_containers_networks_and_names() -> 
     assert "withheld" in texts(hosts)
     assert "shop_front" in texts(hosts)
     hosts.publish(ANN, retire(hosts.past().context, CAT, ()))
-    after = hosts.snapshot()
-    assert "cat has left" in [line.text for line in describe_changes(before, after)]
-    assert after.pop("departed") == {CAT: {"nickname": "cat"}}
+    after = map_of(past_snapshot(hosts.past()))
+    assert "cat was removed from the network" in [line.text for line in describe_changes(before, after)]
+    assert after.pop("departed") == {
+        CAT: {"nickname": "cat", "state": "removed", "about": "was removed from the network"}
+    }
     assert CAT not in json.dumps(after)
     assert after["networks"] == {}
     assert CAT not in texts(hosts)

@@ -63,7 +63,7 @@ def serve(directory: Path, playbook: Playbook, scenario: Callable[[Send, Send], 
 def test_full_queue_and_slow_map_affect_neither_probes_nor_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pauses = Pause(monkeypatch, live_source, "draw"), Pause(monkeypatch, policy_routes, "explain_connection")
+    pauses = Pause(monkeypatch, live_source, "map_of"), Pause(monkeypatch, policy_routes, "explain_connection")
 
     async def scenario(public: Send, root: Send) -> None:
         running = [asyncio.create_task(public(path)) for path in ("/picture", f"{WHY}80")]
@@ -102,7 +102,7 @@ def test_root_is_never_refused_and_the_plugin_passes_its_lists(tmp_path: Path, m
 def test_clients_that_wait_for_the_map_leave_connections_for_probes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    pause, others_max = Pause(monkeypatch, live_source, "draw"), 3
+    pause, others_max = Pause(monkeypatch, live_source, "map_of"), 3
     monkeypatch.setattr(server, "PUBLIC_CONNECTIONS_MAX", PROBE_CONNECTIONS + others_max)
 
     async def scenario(public: Send, _root: Send) -> None:
