@@ -64,7 +64,10 @@ class SpaceGrants:
         an exhausted subnet, so the last free address goes only to a peer with a lower name. Otherwise, waiting hosts
         would take that address from each other endlessly.
         """
-        if self._membership.is_on_other_ring(requester) or request.ring not in ("", self._ring.ring_id):
+        is_other_ring = (
+            request.ring != self._ring.ring_id if request.ring else self._membership.is_on_other_ring(requester)
+        )
+        if is_other_ring:
             return "you share another range, or in another way"
         if requester in self._context.facts.fences:
             # The requester is being removed, and its remover would not know of a grant made now.

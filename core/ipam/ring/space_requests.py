@@ -61,6 +61,9 @@ class Outcome(Enum):
     """It has moved to another ring."""
 
 
+ASKED = (Outcome.REFUSED, Outcome.SILENT)
+
+
 @dataclass
 class _Request:
     """A range of which this host needs some or all addresses."""
@@ -118,6 +121,8 @@ class SpaceRequests:
         """Start a new round of all resting requests, because the ring or a link has changed, and repeat lost ones."""
         for request in self._requests.values():
             if request.donor is not None:
+                # The owners that this round has skipped may qualify now.
+                request.tried = {owner: it for owner, it in request.tried.items() if it in ASKED}
                 # The deadline stays, so that an owner whose connection flaps is given up like any other.
                 if self._context.network.connection_to(request.donor) not in (None, request.connection):
                     self._send(request, request.donor)
@@ -278,9 +283,11 @@ class SpaceRequests:
     def _repeat(self, request: _Request) -> None:
         """Send a relayed request to the donor again, or during the backoff to the owners that were silent."""
         network, request.repeat_ms = self._context.network, None
-        silent = [owner for owner, outcome in request.tried.items() if outcome is Outcome.SILENT]
-        for owner in silent if request.donor is None else [request.donor]:
-            if network.reachable(owner) and network.connection_to(owner) is None:
+        silent = (owner for owner, outcome in request.tried.items() if outcome is Outcome.SILENT)
+        behind_relays = [owner for owner in silent if network.connection_to(owner) is None]
+        # The donor may have become a neighbour since the relay lost the request.
+        for owner in behind_relays if request.donor is None else [request.donor]:
+            if network.reachable(owner):
                 self._send(request, owner)
 
     def _may_grant(self, owner: PeerName, key: WantedRange) -> bool:
