@@ -24,6 +24,7 @@ Each change is followed by the reason why it is refused:
 - `weave.yaml` from `weave compose-override` has settings of your own. The command replaces that file.
 - The project has another name here, or the placement does not name this host. The project would get other volumes, or
   this host would run nothing.
+- `--undo` takes containers off the networks on which policies protect them. Their published ports would open.
 """
 
 from __future__ import annotations

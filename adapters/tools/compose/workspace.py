@@ -48,7 +48,7 @@ class Workspace:
     def plan_undo(self, request: Request) -> tuple[Plan, Situation]:
         """Plan the return to Docker's own networks."""
         situation = self._surveyor.situation([])
-        return plan_undo(self.project, situation, request), situation
+        return plan_undo(self.project, situation, request, agent.policies()), situation
 
     def runner(self, situation: Situation) -> Runner:
         """Return what executes the steps of a plan."""

@@ -20,6 +20,13 @@ from tests.support.docker_host import eventually
 
 FILES = Path(__file__).with_name("compose")
 
+POLICY = """
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: closed, namespace: solo}
+spec: {podSelector: {}}
+"""
+
 
 def test_postgresql_keeps_its_rows_behind_an_nginx_that_resolves_once(pair: Pair) -> None:
     services = yaml.safe_load((FILES / "shop.yaml").read_text())["services"]
@@ -126,6 +133,9 @@ def test_a_conversion_survives_errors_and_a_kill_and_is_undone_without_the_agent
     check = """docker exec solo-sidecar-1 ping -c1 store >&2; docker exec solo-db-1 cat /data/file
         docker network inspect -f '{{.Driver}}' solo_default"""
     assert a(f"weave compose-up >&2; {check}") == "orders\nweavenet"
+    a.write("policy.yaml", POLICY)
+    assert "would open: solo/closed" in a.refusal("weave policy apply policy.yaml; weave compose-up --undo")
+    a("weave policy rm solo/closed")
     try:
         assert a(f"weave stop >&2; weave compose-up --undo >&2; {check}") == "orders\nbridge"
     finally:

@@ -34,7 +34,7 @@ def test_the_refusal_names_the_files_and_advises_against_force(case: str) -> Non
 
 
 def test_undo_recreates_containers_too() -> None:
-    (risk,) = plan_undo(shop(), situation(**RUNS, **GROWN), Request()).risks
+    (risk,) = plan_undo(shop(), situation(**RUNS, **GROWN), Request(), {}).risks
     assert "outside its volumes" in risk.text
 
 

@@ -218,18 +218,18 @@ def test_endpoints_get_their_position_and_the_aliases_of_links_from_other_hosts(
 @pytest.mark.parametrize("network", [{"external": True}, {"driver": "weavenet"}])
 def test_undo_leaves_the_networks_that_the_user_has_made_span_hosts(network: dict) -> None:
     placed = situation(**CONVERTED, **after("a"))
-    assert steps(plan_undo(shop(), placed, Request()), RemoveNetworks) == [RemoveNetworks(["shop_default"])]
-    assert steps(plan_undo(shop(network), placed, Request()), RemoveNetworks) == []
+    assert steps(plan_undo(shop(), placed, Request(), {}), RemoveNetworks) == [RemoveNetworks(["shop_default"])]
+    assert steps(plan_undo(shop(network), placed, Request(), {}), RemoveNetworks) == []
 
 
 @pytest.mark.parametrize("words", ["b=db a", "a b"])
 def test_undo_needs_force_while_another_host_runs_a_service(words: str) -> None:
-    (risk,) = plan_undo(shop(), situation(**after(words)), Request()).risks
+    (risk,) = plan_undo(shop(), situation(**after(words)), Request(), {}).risks
     assert "other hosts run db" in risk.text
 
 
 def test_undo_in_a_copy_starts_nothing() -> None:
-    assert steps(plan_undo(shop(), situation(**copied("a")), Request()), StartServices) == []
+    assert steps(plan_undo(shop(), situation(**copied("a")), Request(), {}), StartServices) == []
 
 
 @pytest.mark.parametrize(

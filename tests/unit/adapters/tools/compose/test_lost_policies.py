@@ -1,0 +1,31 @@
+"""Tests that `--undo` opens no port unasked."""
+
+from __future__ import annotations
+
+import pytest
+
+from adapters.tools.compose.plan import Request, plan_undo
+from tests.unit.adapters.tools.compose.situations import CONVERTED, after, container, shop, situation
+
+
+@pytest.mark.parametrize(
+    ("policies", "namespace", "named"),
+    [
+        ({"shop/db": 1, "blog/db": 1}, "", "shop/db"),
+        ({"shop/db": 0}, "", "shop/db"),
+        ({"shop/db": 0, "prod/db": 1}, "prod", "prod/db"),
+        ({"everywhere": 1, "elsewhere": 0}, "", "everywhere"),
+        ({"blog/db": 1}, "", ""),
+    ],
+)
+def test_undo_needs_force_if_a_policy_would_stop_applying(policies: dict, namespace: str, named: str) -> None:
+    db = container("db")
+    db = db._replace(labels={**db.labels, "weave.namespace": namespace})
+    placed = situation(**CONVERTED, **after("a"), containers=[db])
+    risks = plan_undo(shop(), placed, Request(), policies).risks
+    assert [risk.text.rpartition(": ")[2] for risk in risks] == [named] * bool(named)
+
+
+def test_a_host_without_containers_of_the_project_loses_no_protection() -> None:
+    placed = situation(**CONVERTED, **after("a"))
+    assert not plan_undo(shop(), placed, Request(), {"shop/db": 0, "everywhere": 3}).risks
