@@ -43,6 +43,7 @@ from sim.expected.services import ALL_HOSTS
 from sim.expected.state import Violation
 from sim.expected.writes import REMOVAL
 from sim.faults import projects
+from sim.faults.services import has_only_ipv4
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -121,7 +122,7 @@ class RefusalChecks:
         if not _has_ordinary_targets(command) or self._may_loop(command) or self._may_be_ambiguous(command):
             return True
         if isinstance(command, ServiceBind):
-            return not self._must_know(host, command.name)
+            return not self._must_know(host, command.name) or self._may_lack_return_path(host, command.name)
         if not _is_ordinary(command) or self._may_clash(command):
             return True
         return bool(command.network) and not self._availability.has_room_for_host(host, command.network)
@@ -151,6 +152,11 @@ class RefusalChecks:
         """Return whether a service has reached a host, and nobody has tried to remove it."""
         possible = self._simulation.expected.writes.at_host[host.index].possible.get(service_key(name), [REMOVAL])
         return REMOVAL not in possible and name not in self._removed
+
+    def _may_lack_return_path(self, host: Host, name: str) -> bool:
+        """Return whether an export may keep its clients' addresses, and its new target may be IPv6."""
+        may_keep = any(it.name == name and it.keeps_client_address is not False for it in self._services)
+        return may_keep and not has_only_ipv4(host)
 
     def _may_loop(self, command: ServiceSet | ServiceBind) -> bool:
         """Return whether a target has the name of a service."""
