@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.config import Recovered
+from core.defaults import ENDPOINT
 from core.facts.keys import ATTACHMENT_PREFIX, attachment_key
 from core.facts.types import AttachmentRecord, parse
 from core.kernel.nat_objects import NatRules
@@ -40,7 +41,7 @@ from sim.scenario import EVERYWHERE
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.ipsec_model import CLEAR
-from sim.world.names import peer_name
+from sim.world.names import netns_of, peer_name
 from sim.world.packets import Drop, EndpointId, PacketTrace, Plug
 
 PAIRS_MAX = 200
@@ -189,6 +190,9 @@ class ReachabilityChecks:
         if plug is None or not plug.is_up or endpoint in host.kernel.meddled:
             return
         if (host.index, endpoint[0]) in self._simulation.leftovers or "amnesia" in self._simulation.scenario.allow:
+            return
+        # A slow kernel may create a pair after Docker has given it up. Only Docker would assign its address.
+        if endpoint[0].startswith(ENDPOINT) and netns_of(endpoint[0]) not in host.netns:
             return
         name = f"{'/'.join(endpoint)} on {host.name}"
         addresses = host.kernel.addresses_of(endpoint)
