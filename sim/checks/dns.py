@@ -2,9 +2,10 @@
 
 During a run, periodic checks compare what each server resolves with the records that its host has received. They allow
 a short grace period for the records of a host that has just become unreachable or has just connected. After faults end,
-every registered name must resolve on all connected hosts, and no removed name may resolve anywhere. A container on
-a Docker network must then resolve the containers of that network, and no others. A name that its own Compose project
-has must not resolve to another project. `sim.checks.projects` checks the names that a host keeps for placed services.
+every registered name must resolve on all connected hosts, except an abandoned database's, and no removed name may
+resolve anywhere. A container on a Docker network must then resolve the containers of that network, and no others. A
+name that its own Compose project has must not resolve to another project. `sim.checks.projects` checks the names that a
+host keeps for placed services.
 
 The periodic checks take reachability from the agent, because only that makes them exact while a failure is being
 detected. I30 and I40 compare the same records with the paths of the world.
@@ -30,6 +31,7 @@ from core.replica import Replica
 from core.types import Address, Cidr, PeerName, address_text, cidr_of
 from sim.expected.state import Violation
 from sim.faults.docker_plugin import running
+from sim.faults.projects import DATABASE
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of
@@ -122,7 +124,7 @@ class NameChecks:
             ours = dict.fromkeys(published_records(replica, (host.config.peer,)))
             required = {**ours, **dict.fromkeys(published_records(replica, tuple(replica.zone.reached)))}
             for record in required:
-                if record not in answered:
+                if record not in answered and record[1] not in _abandoned(self._simulation):
                     raise Violation(f"I6: {host.name} does not resolve {record[0]} to {record[1]}, which is reachable")
             # The DNS server of a paused agent keeps serving its last records.
             held_down = tuple(peer for peer in self._lately(host) if peer not in replica.zone.reached)
@@ -163,7 +165,7 @@ class NameChecks:
             answered = dict.fromkeys(served_records(host))
             expected = dict.fromkeys(published_records(replica, (host.config.peer, *replica.mesh.next_hops)))
             missing = [record for record in (*expected, *promised) if record not in answered]
-            if missing:
+            if missing := [record for record in missing if record[1] not in _abandoned(self._simulation)]:
                 name, what = missing[0]
                 problems.append(f"{host.name} does not resolve {name} to {what}")
             extra = [record for record in answered if record not in expected]
@@ -174,6 +176,13 @@ class NameChecks:
                 name, what = extra[0]
                 problems.append(f"{host.name} resolves {name} to {what}, which no reachable host publishes")
         return problems or list(_wrong_responses(self._simulation, [host for host, _ in replicas]))
+
+
+def _abandoned(simulation: Simulation) -> list[str]:
+    """Return the addresses of the databases on hosts that have placed theirs elsewhere. No host need resolve those."""
+    by_host = (simulation.plugin_containers.get(index, {}) for index in simulation.docker.gave_up_data)
+    containers = (container for of_host in by_host for container in of_host.values())
+    return [it.address.partition("/")[0] for it in containers if it.created.service == DATABASE]
 
 
 def _wrong_responses(simulation: Simulation, hosts: list[Host]) -> Iterator[str]:
@@ -190,6 +199,12 @@ def _wrong_responses(simulation: Simulation, hosts: list[Host]) -> Iterator[str]
             names.setdefault(name, []).extend(
                 _Owner(cidr_of(text), item.endpoints[0].network, item.project) for text in client.cidrs
             )
+    abandoned = _abandoned(simulation)
+    names = {
+        name: owners
+        for name, owners in names.items()
+        if not any(address_text(owner.cidr.address) in abandoned for owner in owners)
+    }
     clients = {(host.index, item.endpoints[0].network, item.project): client for host, item, client in containers}
     for (index, network, project), client in clients.items():
         host, querier = simulation.world.hosts[index], Querier(client)

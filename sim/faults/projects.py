@@ -57,6 +57,7 @@ class PlaceProject(HostAction):
         )
         if self.database != self.host:
             simulation.docker.pruned_jobs.pop(self.host, None)
+            simulation.docker.gave_up_data.add(self.host)
         simulation.docker.declare(hosts[self.host], declaration)
         return True
 

@@ -53,6 +53,8 @@ class DockerDaemons:
         self._containers: dict[int, dict[str, Description]] = {}
         self._on_networks: dict[int, dict[str, Description]] = {}
         self._connected_life: dict[int, int] = {}
+        self.gave_up_data: OrderedSet[int] = OrderedSet()
+        """The hosts that have ever placed the project's database on another."""
         self._due_us: dict[tuple[int, str], int] = {}
         """When the last report about each container on a network arrives. Its reports keep their order."""
         self.signalled: OrderedSet[tuple[int, str]] = OrderedSet()
