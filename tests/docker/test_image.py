@@ -169,6 +169,8 @@ def test_password_is_not_exposed_and_a_missing_key_prevents_a_plaintext_start(ho
     eventually(lambda: "stop and launch again with the password" in _logs(host))
     assert "weave is not running" in host.weave("status").stderr
     assert host.weave("stop").returncode == 0, "an agent that cannot start can be stopped too"
+    # Otherwise this host would refuse the launches of the following tests, which have no password.
+    assert host.weave("reset", "--force").returncode == 0
 
 
 @pytest.mark.parametrize(
