@@ -112,6 +112,8 @@ class LargeNetwork:
             seed=seeds,
             datapath=False,
             discovery=not static_links,
+            # A NAT has a public address, which hosts without a password refuse.
+            has_password=with_nats,
         )
         configs = (
             replace(common, peer=peer_name(index), nickname=f"h{index}", targets=tuple(map(address_of, targets[index])))
