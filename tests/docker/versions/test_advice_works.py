@@ -79,14 +79,17 @@ def test_a_blocked_export_admits_only_the_clients_that_its_policy_names(lab: Pol
 
 
 def test_a_client_with_an_egress_policy_reaches_the_endpoint_of_its_hosts_export(lab: PolicyLab) -> None:
+    """The endpoint is outside the IP range, so the client's host takes it for an external address."""
     host, names = lab.hosts[0], ("default-till-1", "default-stock-1")
-    host("docker", "network", "create", *OURS, "warehouse")
-    client, _ = (lab.run(host, name, "--net=warehouse", f"-lapp={name}", *compose_labels(name)) for name in names)
-    before = overlay_addresses(host).get("", [])
-    host("weave", "service", "export", "stock", "3100", f"--to={names[1]}:{PORT}", "--network=warehouse")
+    gateway, addresses = "10.2.1.1", ("10.2.1.2", "10.2.1.3")
+    client, _ = (
+        lab.run(host, name, f"-eWEAVE_CIDR=ip:{address}/24", f"-lapp={name}", is_proxied=True)
+        for name, address in zip(names, addresses, strict=True)
+    )
+    host("weave", "expose", f"{gateway}/24")
+    host("weave", "service", "export", "stock", "3100", f"--to={addresses[1]}:{PORT}")
     eventually(lambda: lab.reaches(lab.outside, HOSTS[0], 3100))
-    (gateway,) = set(overlay_addresses(host)[""]) - set(before)
-    server = address_of(host, names[1], "warehouse")
+    server = addresses[1]
     peers = [{"podSelector": {"matchLabels": {"app": names[1]}}}]
 
     lab.enforce(network_policy("till", {"app": names[0]}, egress=[{"to": peers}]))
@@ -99,6 +102,7 @@ def test_a_client_with_an_egress_policy_reaches_the_endpoint_of_its_hosts_export
     lab.enforce(network_policy("till", {"app": names[0]}, egress=[{"to": [{"ipBlock": {"cidr": f"{server}/32"}}]}]))
     assert lab.reaches(client, gateway, 3100)
     assert host("weave", "why", names[0], f"{gateway}:3100").startswith("allowed")
+    host("weave", "hide", f"{gateway}/24")
 
 
 def test_a_rule_for_the_underlay_address_admits_a_host_that_gets_a_narrower_subnet(lab: PolicyLab) -> None:
