@@ -105,7 +105,8 @@ class StorageUse:
 
     def containers_of(self, claim: DataClaim) -> list[str]:
         """Return the running containers of a claim's service."""
-        return [ident for ident, service in self._running.items() if service == (claim.project, claim.service)]
+        own = claim.project, claim.service
+        return [ident for ident, it in self._running.items() if it == own or self._has_taken_over(ident, claim)]
 
     def running_with_data(self, project: str) -> list[Description]:
         """Return a project's running containers that mount data."""
@@ -117,6 +118,13 @@ class StorageUse:
         own = container.project, container.service
         sharing = (it for it, storage in self._claimed.items() if any(name in storage for name in container.storage))
         return own if own in self._claimed else next((it for it in sharing if it[0] == container.project), own)
+
+    def _has_taken_over(self, ident: str, claim: DataClaim) -> bool:
+        """The same for a claim that no file has, as on a reinstalled host."""
+        service, container = self._running[ident], self._tracker.containers.get(ident)
+        if service[0] != claim.project or service in self._claimed or not (container and container.description):
+            return False
+        return any(name in claim.storage for name in container.description.storage)
 
     def _in_use(self) -> tuple[str, ...]:
         """Return the storage of all running services. Several may share a directory, such as a queue of files."""

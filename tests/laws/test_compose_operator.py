@@ -31,6 +31,7 @@ RARE = {
     "a second database under a former name, on a host without a placement": 332503,
     "a filled mount point that a blank disk has covered": 330401,
     "a filled mount point after a move there and back": 330431,
+    "a renamed service on a blank disk, with a claim that no file has": 591,
     "a forced start beside a renamed service": 302665,
 }
 """Histories that occur less than once in a thousand. A change of the operator's steps needs new seeds."""
