@@ -22,7 +22,7 @@ REINSTALL_SEEDS = range(6)
 AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
 HOME_SEEDS = range(20)
-SWARM_SEEDS = (*range(12), 23, 28, 82)
+SWARM_SEEDS = (*range(12), 23, 28, 43, 82)
 """The last three seeds renumber a host, stall a disk and replace a host."""
 OPERATORS_SEEDS = range(100)
 RESPONSES_MIN = 100
