@@ -23,7 +23,7 @@ AGEING_SEEDS = range(2)
 LOCK_SEEDS = range(2)
 HOME_SEEDS = range(20)
 SWARM_SEEDS = (*range(12), 23, 28, 43, 82)
-"""The last three seeds renumber a host, stall a disk and replace a host."""
+"""Seeds 23, 28 and 82 renumber a host, stall a disk and replace a host. In seed 43, a stranger connects."""
 OPERATORS_SEEDS = range(100)
 RESPONSES_MIN = 100
 """The minimum average number of responses per seed. A workload whose requests never complete proves nothing."""
