@@ -106,7 +106,7 @@ class StorageUse:
     def containers_of(self, claim: DataClaim) -> list[str]:
         """Return the running containers of a claim's service."""
         own = claim.project, claim.service
-        return [ident for ident, it in self._running.items() if it == own or self._has_taken_over(ident, claim)]
+        return [ident for ident, it in self._running.items() if it == own or self._mounts_storage_of(ident, claim)]
 
     def running_with_data(self, project: str) -> list[Description]:
         """Return a project's running containers that mount data."""
@@ -119,8 +119,11 @@ class StorageUse:
         sharing = (it for it, storage in self._claimed.items() if any(name in storage for name in container.storage))
         return own if own in self._claimed else next((it for it in sharing if it[0] == container.project), own)
 
-    def _has_taken_over(self, ident: str, claim: DataClaim) -> bool:
-        """The same for a claim that no file has, as on a reinstalled host."""
+    def _mounts_storage_of(self, ident: str, claim: DataClaim) -> bool:
+        """Return whether a running container, whose service no file claims, mounts some of a claim's storage.
+
+        `_service_of` knows only the claims in this host's files, and a reinstalled host has others from its peers.
+        """
         service, container = self._running[ident], self._tracker.containers.get(ident)
         if service[0] != claim.project or service in self._claimed or not (container and container.description):
             return False
