@@ -160,12 +160,13 @@ class NameChecks:
         manual_names = self._simulation.expected.names
         for holder, _ in replicas:
             promised.update((record, holder.name) for record in manual_names.promised(holder.index))
+        abandoned = _abandoned(self._simulation)
         for host, replica in replicas:
             problems.extend(_orphans(host, replica))
             answered = dict.fromkeys(served_records(host))
             expected = dict.fromkeys(published_records(replica, (host.config.peer, *replica.mesh.next_hops)))
-            missing = [record for record in (*expected, *promised) if record not in answered]
-            if missing := [record for record in missing if record[1] not in _abandoned(self._simulation)]:
+            missing = [it for it in (*expected, *promised) if it not in answered and it[1] not in abandoned]
+            if missing:
                 name, what = missing[0]
                 problems.append(f"{host.name} does not resolve {name} to {what}")
             extra = [record for record in answered if record not in expected]
