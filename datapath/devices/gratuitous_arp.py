@@ -18,6 +18,7 @@ ETHERTYPE_IPV6 = 0x86DD
 ICMPV6 = 58
 ALL_NODES = ipaddress.IPv6Address("ff02::1")
 ADVERTISEMENT = 136
+ROUTER = 0x8000_0000
 OVERRIDE = 0x2000_0000
 """The flag that makes receivers replace an existing entry in their caches."""
 TARGET_LINK_ADDRESS = 2
@@ -28,14 +29,14 @@ CLOSING_MAX = 16
 _closing = ThreadPoolExecutor(CLOSING_MAX, "announce")
 
 
-def announce(ifname: str, mac: str, addresses: tuple[str, ...]) -> None:
+def announce(ifname: str, mac: str, addresses: tuple[str, ...], *, is_router: bool = False) -> None:
     """Announce addresses from an interface in the calling thread's network namespace. Raises: OSError."""
     own = bytes.fromhex(mac.replace(":", ""))
     # With protocol 0 the socket receives nothing. Otherwise the kernel would wait for an RCU grace period to create it.
     sender = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     try:
         for cidr in addresses:
-            frame = announcement(own, ipaddress.ip_interface(cidr).ip)
+            frame = announcement(own, ipaddress.ip_interface(cidr).ip, is_router=is_router)
             for _ in range(ANNOUNCEMENTS):
                 sender.sendto(frame, (ifname, int.from_bytes(frame[12:14], "big")))
     finally:
@@ -43,9 +44,11 @@ def announce(ifname: str, mac: str, addresses: tuple[str, ...]) -> None:
         _closing.submit(sender.close)
 
 
-def announcement(mac: bytes, ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bytes:
+def announcement(mac: bytes, ip: ipaddress.IPv4Address | ipaddress.IPv6Address, *, is_router: bool = False) -> bytes:
     """Return the broadcast frame that announces an IPv4 or IPv6 address."""
-    return gratuitous_arp(mac, ip) if isinstance(ip, ipaddress.IPv4Address) else unsolicited_advertisement(mac, ip)
+    if isinstance(ip, ipaddress.IPv4Address):
+        return gratuitous_arp(mac, ip)
+    return unsolicited_advertisement(mac, ip, is_router=is_router)
 
 
 def gratuitous_arp(mac: bytes, ip: ipaddress.IPv4Address) -> bytes:
@@ -54,9 +57,9 @@ def gratuitous_arp(mac: bytes, ip: ipaddress.IPv4Address) -> bytes:
     return ethernet + struct.pack("!HHBBH6s4s6s4s", 1, 0x0800, 6, 4, 1, mac, ip.packed, bytes(6), ip.packed)
 
 
-def unsolicited_advertisement(mac: bytes, ip: ipaddress.IPv6Address) -> bytes:
+def unsolicited_advertisement(mac: bytes, ip: ipaddress.IPv6Address, *, is_router: bool = False) -> bytes:
     """Return an unsolicited neighbour advertisement. Source: RFC 4861 §4.4 and §7.2.6."""
-    head = struct.pack("!BBHI", ADVERTISEMENT, 0, 0, OVERRIDE) + ip.packed
+    head = struct.pack("!BBHI", ADVERTISEMENT, 0, 0, OVERRIDE | ROUTER if is_router else OVERRIDE) + ip.packed
     message = head + struct.pack("!BB", TARGET_LINK_ADDRESS, 1) + mac
     pseudo = ip.packed + ALL_NODES.packed + struct.pack("!II", len(message), ICMPV6)
     message = message[:2] + struct.pack("!H", checksum(pseudo + message)) + message[4:]

@@ -20,7 +20,6 @@ import errno
 import functools
 import ipaddress
 import socket
-import struct
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeVar
@@ -30,7 +29,7 @@ from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRout
 from datapath.devices import applied_settings, pair_mtus
 from datapath.devices.applied_settings import SIZE_MAX_BYTES, AppliedSettings, Record
 from datapath.devices.bandwidth_limits import set_limits
-from datapath.netlink import client, interfaces
+from datapath.netlink import interfaces
 from datapath.netlink.interfaces import Interface
 from datapath.netns import has_ended, run_in
 
@@ -42,9 +41,6 @@ UNLISTED = "unlisted"
 """The record that not all objects of a kind, `ADDRESS` or `ROUTE`, have a record."""
 LISTED_SIZE_MAX_BYTES = SIZE_MAX_BYTES * 3 // 4
 """No address or route is recorded beyond this size. The rest is for the other kinds of records."""
-RTM_GETNEIGH, NDA_LLADDR, NDA_MASTER = 30, 2, 9
-NDMSG = struct.Struct("=B3xi4x")
-"""`struct ndmsg`: family, index. Source: linux/neighbour.h."""
 
 InnerObject = ContainerAddress | ContainerLinkUp | ContainerRoute
 T = TypeVar("T", bound=InnerObject)
@@ -150,30 +146,6 @@ def removing(remove: Callable[[T], bool]) -> Callable[[T], bool]:
         return True
 
     return withdraw
-
-
-def has_replaced_mac(bridge: str, mac: str) -> bool:
-    """Return whether a runtime has replaced the MAC address with which its container was attached. Raises: OSError.
-
-    Announcing that address would direct the neighbours away from the container.
-    """
-    port = _port_with(bridge, mac)
-    applied = None if port is None else applied_settings.read(port.name)
-    if applied is None or not mac_of(applied):
-        return False
-    inner = container_end(applied.link, "/" + applied.link.alias.partition("@/")[2])
-    return inner is None or inner.mac != mac
-
-
-def _port_with(bridge: str, mac: str) -> Interface | None:
-    """Return the bridge port to which a MAC address is pinned."""
-    master = client.attribute(NDA_MASTER, struct.pack("=I", interfaces.index_of(bridge)))
-    address = client.attribute(NDA_LLADDR, bytes.fromhex(mac.replace(":", "")))
-    try:
-        entry = client.get(socket.NETLINK_ROUTE, RTM_GETNEIGH, NDMSG.pack(socket.AF_BRIDGE, 0) + master + address)
-    except FileNotFoundError:
-        return None
-    return interfaces.find_by_index(NDMSG.unpack_from(entry)[1])
 
 
 def _note_applied(applied: AppliedSettings, item: InnerObject) -> None:

@@ -26,7 +26,7 @@ IFINFOMSG = struct.Struct("=BxHiII")
 """`struct ifinfomsg`: family, device type, index, flags, change mask."""
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINK, IFLA_QDISC, IFLA_MASTER = 1, 3, 4, 5, 6, 10
 IFLA_TXQLEN, IFLA_LINKINFO, IFLA_IFALIAS, IFLA_EXT_MASK = 13, 18, 20, 29
-IFLA_LINK_NETNSID, IFLA_TARGET_NETNSID = 37, 46
+IFLA_AF_SPEC, IFLA_LINK_NETNSID, IFLA_TARGET_NETNSID, IFLA_INET6_CONF = 26, 37, 46, 2
 IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_INFO_SLAVE_DATA, IFLA_BRPORT_STATE = 1, 2, 5, 1
 RTEXT_FILTER_SKIP_STATS = 1 << 3
 """Source: linux/if_link.h, linux/rtnetlink.h."""
@@ -85,6 +85,7 @@ class Interface:
     """The kind of its root qdisc, such as `noqueue`."""
     peer_netns_id: int | None = None
     """The ID by which this namespace knows that of the other end; None if both ends are in this one."""
+    forwards_ipv6: bool = False
 
     @property
     def is_up(self) -> bool:
@@ -342,6 +343,8 @@ def parse(body: bytes) -> Interface:
     values = attributes(body[IFINFOMSG.size :])
     info = attributes(values.get(IFLA_LINKINFO, b""))
     state = attributes(info.get(IFLA_INFO_SLAVE_DATA, b"")).get(IFLA_BRPORT_STATE)
+    # An array of 32-bit sysctls, of which `forwarding` is the first.
+    ipv6_sysctls = value_of(value_of(values.get(IFLA_AF_SPEC, b""), socket.AF_INET6), IFLA_INET6_CONF)
     return Interface(
         index=index,
         name=_text(values.get(IFLA_IFNAME)),
@@ -357,6 +360,7 @@ def parse(body: bytes) -> Interface:
         settings=attributes(info.get(IFLA_INFO_DATA, b"")),
         qdisc=_text(values.get(IFLA_QDISC)),
         peer_netns_id=struct.unpack("=i", values[IFLA_LINK_NETNSID])[0] if IFLA_LINK_NETNSID in values else None,
+        forwards_ipv6=any(ipv6_sysctls[:4]),
     )
 
 

@@ -7,21 +7,16 @@ from operator import attrgetter
 
 from tests.plain_switch.accepted.policy_limits import may_be_denied
 from tests.plain_switch.layout import (
-    BEHIND_ROUTER,
     CONTAINERS,
     ENDS,
     FLOATING,
     FORWARDERS,
     OUTSIDE,
-    ROUTED_MTU,
-    Kind,
     Via,
 )
 from tests.plain_switch.observation import Observation
 from tests.plain_switch.situation import Situation
-from tests.plain_switch.steps import ChangeMac, Connect, Datagram, Frame, Ping, Push, Reattach, Step, Talk, Traffic
-
-IPV6_AND_UDP_HEADERS = 48
+from tests.plain_switch.steps import Connect, Datagram, Frame, Step, Traffic
 
 
 def conntrack_remembers_denied_datagrams(situation: Situation, step: Step) -> bool:
@@ -129,40 +124,12 @@ def conntrack_sees_half_of_a_forwarded_connection(situation: Situation, step: St
     return is_floating_forwarded or any(map(situation.forwarder_of, ends))
 
 
-def agents_announce_the_mac_that_docker_chose(situation: Situation, step: Step) -> bool:
-    """For 15 seconds after its start, the agent announces a plugin's container with its first MAC address."""
-    if not isinstance(step, ChangeMac) or ENDS[step.container].kind != Kind.DOCKER:
-        return False
-    return any(isinstance(past, Reattach) and past.container == step.container for past in situation.past)
-
-
-def announcements_omit_the_router_flag(situation: Situation, step: Step) -> bool:
-    """Whenever the agent announces a routing container, its neighbours forget the IPv6 path MTUs through it.
-
-    So an end that has learned one may get a second "packet too big" error.
-    """
-    if not isinstance(step, Datagram | Ping | Push):
-        return False
-    ends = _ends_above_routed_mtu(situation, step)
-    return bool(ends) and any(ends & _ends_above_routed_mtu(situation, past) for past in situation.past)
-
-
-def _ends_above_routed_mtu(situation: Situation, step: Step) -> set[str]:
-    """Return the ends with which the client behind the router exchanges IPv6 packets that are too big for its link."""
-    if not isinstance(step, Datagram | Ping | Push | Talk) or step.size + IPV6_AND_UDP_HEADERS <= ROUTED_MTU:
-        return set()
-    pairs = [set(situation.ends_of(call)) for call in situation.calls_of(step) if call.version == 6]
-    return {end for pair in pairs if BEHIND_ROUTER in pair for end in pair} - {BEHIND_ROUTER}
-
-
 AVOIDED = (
-    announcements_omit_the_router_flag,
     conntrack_remembers_denied_datagrams,
     denied_calls_stay_masqueraded,
     forwarded_calls_count_as_the_forwarders,
     services_behind_a_local_forwarder_cannot_reply,
     forwarded_clients_cannot_share_a_port,
     conntrack_sees_half_of_a_forwarded_connection,
-    agents_announce_the_mac_that_docker_chose,
 )
 CORRECTIONS = (denied_datagrams_take_a_port_of_the_host,)
