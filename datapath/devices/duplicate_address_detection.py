@@ -10,7 +10,6 @@ Source: RFC 5227 §2.1.1, RFC 4862 §5.4.2.
 
 from __future__ import annotations
 
-import ctypes
 import ipaddress
 import select
 import socket
@@ -18,6 +17,7 @@ import struct
 from collections.abc import Iterable, Iterator
 
 from datapath.devices.gratuitous_arp import ETHERTYPE_ARP, ETHERTYPE_IPV6, HOP_LIMIT, ICMPV6, checksum
+from datapath.socket_filter import attach_filter
 
 SOLICITATION, ADVERTISEMENT = 135, 136
 ARP_REPLY = 2
@@ -26,7 +26,6 @@ RECEIVE_SIZE = 256
 """Buffer size in bytes; both kinds of replies fit."""
 READS_MAX = 512
 """Maximum replies read in one call."""
-SO_ATTACH_FILTER = 26
 ARP_REPLIES = ((0x28, 0, 0, 20), (0x15, 0, 1, ARP_REPLY), (0x06, 0, 0, RECEIVE_SIZE), (0x06, 0, 0, 0))
 """Socket filter in classic BPF: load two bytes, compare them, accept or drop. Without it, every ARP request on the
 network would wake the agent."""
@@ -87,7 +86,7 @@ class Prober:
         for kind, program in ((ETHERTYPE_ARP, ARP_REPLIES), (ETHERTYPE_IPV6, ADVERTISEMENTS)):
             sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
             self._sockets[kind] = sock
-            _filter(sock, program)
+            attach_filter(sock, program)
             sock.bind((self._bridge, kind))
             self._mac = sock.getsockname()[4]
             self._epoll.register(sock.fileno(), select.EPOLLIN)
@@ -121,9 +120,3 @@ def parse(kind: int, frame: bytes) -> tuple[Ip, str] | None:
     if kind == ETHERTYPE_IPV6 and len(frame) >= 78 and frame[20] == ICMPV6 and frame[54] == ADVERTISEMENT:
         return ipaddress.IPv6Address(frame[62:78]), mac
     return None
-
-
-def _filter(sock: socket.socket, program: tuple[tuple[int, int, int, int], ...]) -> None:
-    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in program))
-    # The kernel copies the program, so the buffer may be freed afterwards.
-    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", len(program), ctypes.addressof(code)))

@@ -57,6 +57,10 @@ def test_password_falls_back_to_the_encrypted_sleeve_and_traffic_flows(results: 
     assert results["password"]["reaches"]
 
 
+def test_kernel_without_the_stable_updates_is_found_to_clear_marks(results: Results) -> None:
+    assert results["clears marks"] is True
+
+
 @pytest.mark.skipif(not guest.has_qemu(), reason="qemu-system-x86 is not installed")
 def test_clashing_source_ports_are_moved(tmp_path: Path) -> None:
     """This needs Debian's current 5.10 kernel. Its User-Mode Linux is older, and clears the mark of a redirect."""
@@ -66,3 +70,4 @@ def test_clashing_source_ports_are_moved(tmp_path: Path) -> None:
         pytest.skip(f"{UNTESTED}: {error}")
     print(guest.run(Path(__file__).with_name("port_clashes_in_guest.py"), tmp_path, linux=linux))
     assert json.loads((tmp_path / "seen.json").read_text()) == CLASHES
+    assert json.loads((tmp_path / "clears-marks.json").read_text()) is False

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from adapters.tools.lab.file import parse
 from adapters.tools.lab.hosts import Lab
+from datapath.checks.redirected_marks import clears_redirected_marks
 from tests.kernel.bpf.verifier_steps import verifier_steps
 from tests.support.labs import consensus, lab_file
 
@@ -59,6 +60,7 @@ def main() -> None:
     out = Path(sys.argv[1])
     results: dict[str, object] = {"kernel": os.uname().release}
     log(f"kernel {results['kernel']}")
+    results["clears marks"] = clears_redirected_marks()
     results["plain"] = run_checks()
     results["password"] = run_checks(password="seldom heard, never written")
     # This comes last because it raises the locked-memory limit of this process and of all its later children.

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from core.effects import Effect, Execute
 from core.events import (
     AttachRequested,
     PoliciesListed,
     PolicyRemove,
+    TimerFired,
 )
-from core.facts.keys import attachment_key, policy_key
-from core.facts.types import AttachmentRecord, put
+from core.facts.keys import attachment_key, enforced_key, policy_key
+from core.facts.types import AttachmentRecord, EnforcedRecord, put
 from core.kernel.objects import ContainerVeth, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANY_CLASS,
@@ -23,8 +26,11 @@ from core.kernel.policy_objects import (
     verdict,
 )
 from core.kernel.reconciler import SWEEP_TIMER
+from core.policy.enforcement import REPORT_TIMER
+from core.types import Instant
 from crdt.fact import Delta
 from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import config
 from tests.unit.core.policy.enforcing_host import CLOSED, DENY_EGRESS, ClusterHost
 from tests.unit.core.policy.policy_host import OTHER, TCP, WEB_FROM_API, PolicyHost, policy
 
@@ -319,3 +325,21 @@ def test_cluster_policy_denies_an_unknown_container_of_a_named_network_only_wher
     host.book.replica.mesh._context.write(put(attachment_key("endpoint", "ethwe"), record))
     host.attach_with_labels("db")
     assert not verdict(host.kernel.policy, host.port("web").into, host.kernel.policy[entry].class_id, TCP, 80)
+
+
+@pytest.mark.parametrize("clears_marks", [False, True])
+def test_kernel_that_clears_marks_raises_an_alarm_only_while_a_local_egress_policy_needs_them(clears_marks: bool):
+    host = PolicyHost(config(datapath=True, clears_marks=clears_marks))
+    replica = host.book.replica
+
+    def alarms_and_report() -> tuple[list[str], bool]:
+        host.process(host.book.happens(TimerFired(REPORT_TIMER)))
+        status = replica.describe(Instant(10**9, 10**9))
+        kinds = [problem.kind for problem in status.problems if problem.kind.startswith("egress")]
+        return kinds, replica.facts.get(replica.facts.me.peer, enforced_key(), EnforcedRecord) is not None
+
+    host.apply_policies(WEB_FROM_API, DENY_EGRESS)
+    host.learn_remote("far", "10.32.0.77", "app=web")
+    assert alarms_and_report() == ([], True)
+    host.attach_with_labels("c2", "app=web")
+    assert alarms_and_report() == ((["egress-unenforced"], False) if clears_marks else ([], True))
