@@ -6,13 +6,17 @@ too late for that: two hosts that each wait for a job of the other would never f
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
 from core.containers.description import Declaration
 from core.containers.images import image_digest, tag_digest
 from core.facts.compose_records import ProjectRecord
+
+IMAGES_MAX = 4
+"""A registry gives an image a further digest whenever only another platform's variant changes."""
+IMAGE_DIGITS = 8
 
 
 class Release(NamedTuple):
@@ -24,6 +28,8 @@ class Release(NamedTuple):
     """A digest of the name of the job's image, without the tag."""
     tag: str
     """A digest of that tag, which a variable may set."""
+    images: str
+    """The beginnings of the image's digests in its registry, joined by commas. All platforms have the same."""
     file: str
 
 
@@ -32,11 +38,14 @@ class Mismatch(Enum):
 
     FILE = "another version of the Compose file"
     TAG = "another tag of its image"
+    IMAGE = "another image under that tag"
 
 
-def release_of(file: str, digest: str, image: str) -> Release:
-    """Return the release of a job that is started now."""
-    return Release(digest, image_digest(image), tag_digest(image), file)
+def release_of(file: str, digest: str, image: str, repo_digests: Iterable[str] = ()) -> Release:
+    """Return the release of a job that is started now, given the `RepoDigests` of its image if they should count."""
+    repository = image_digest(image)
+    images = [it.rpartition(":")[2][:IMAGE_DIGITS] for it in repo_digests if image_digest(it) == repository]
+    return Release(digest, repository, tag_digest(image), ",".join(images) if len(images) <= IMAGES_MAX else "", file)
 
 
 def last_release(job: str, declared: Declaration | ProjectRecord) -> Release:
@@ -45,7 +54,7 @@ def last_release(job: str, declared: Declaration | ProjectRecord) -> Release:
         name, *fields = entry.split(" ", len(Release._fields))
         if name == job and len(fields) == len(Release._fields):
             return Release(*fields)
-    return Release(declared.digest, "", "", declared.file)
+    return Release(declared.digest, "", "", "", declared.file)
 
 
 def entries_of(new: Declaration, before: Declaration, started: Mapping[str, Release]) -> tuple[str, ...]:
@@ -62,6 +71,10 @@ def mismatch_of(ours: Release, theirs: Release) -> Mismatch | None:
     """Compare two releases. A host may have another main file, or an override with another repository, for good."""
     if theirs.digest and ours.file == theirs.file and ours.digest != theirs.digest:
         return Mismatch.FILE
-    if ours.tag and theirs.tag and ours.repository == theirs.repository and ours.tag != theirs.tag:
+    if ours.repository != theirs.repository:
+        return None
+    if ours.tag and theirs.tag and ours.tag != theirs.tag:
         return Mismatch.TAG
+    if ours.images and theirs.images and set(ours.images.split(",")).isdisjoint(theirs.images.split(",")):
+        return Mismatch.IMAGE
     return None

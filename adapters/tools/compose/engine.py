@@ -197,7 +197,8 @@ def parse_image(fields: Json) -> Image:
     """Parse what `docker image inspect` shows. Docker mounts `VOLUME /data/` at `/data`."""
     volumes = (fields.get("Config") or {}).get("Volumes") or ()
     layers = (fields.get("RootFS") or {}).get("Layers") or ()
-    return Image(fields["Id"], tuple(map(os.path.normpath, volumes)), tuple(layers))
+    repo_digests = fields.get("RepoDigests") or ()
+    return Image(fields["Id"], tuple(map(os.path.normpath, volumes)), tuple(layers), tuple(repo_digests))
 
 
 def _network(fields: Json) -> DockerNetwork:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import re
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -143,9 +143,9 @@ class ProjectFiles:
         """Put the digest of the main Compose file into the declaration. Hosts may each have their own overrides."""
         _write_declaration(replace(read_declaration(project), file=Path(self.own[0]).name, digest=self._digest))
 
-    def release_of(self, image: str) -> Release:
+    def release_of(self, image: str, repo_digests: Iterable[str]) -> Release:
         """Return the release of a job that is started from these files."""
-        return release_of(Path(self.own[0]).name, self._digest, image)
+        return release_of(Path(self.own[0]).name, self._digest, image, repo_digests)
 
     def record_jobs(self, project: str, started: Mapping[str, Release]) -> None:
         """Put the releases of the jobs that have just been started into the declaration."""

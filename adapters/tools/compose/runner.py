@@ -35,6 +35,7 @@ from adapters.tools.compose.steps import (
     StopServices,
     WriteFiles,
 )
+from core.compose.job_releases import Release
 from core.defaults import GATEWAY_NETWORK
 
 
@@ -95,15 +96,20 @@ class Runner:
 
     def _start(self, step: StartServices) -> None:
         project, files = self.project, [*self.files.own, *step.overrides]
-        jobs = (name for name in project.services if step.records_jobs and project.is_job(name))
-        releases = {name: self.files.release_of(project.services[name].image) for name in jobs}
+        jobs = {name: it.image for name, it in project.services.items() if step.records_jobs and project.is_job(name)}
+        releases = {name: self._release_of(image, is_current=image in step.pulled) for name, image in jobs.items()}
 
         def record(services: Collection[str]) -> None:
-            if started := {name: releases[name] for name in services if name in releases}:
+            if started := {name: self._release_of(jobs[name], is_current=True) for name in services if name in jobs}:
                 with locked(self.daemon.address):
                     self.files.record_jobs(project.name, started)
 
         Starter(self.compose, self.daemon, files, project, self.me, step.needs, releases, record).run(step.timeout_s)
+
+    def _release_of(self, reference: str, *, is_current: bool) -> Release:
+        """Return a job's release. This host's copy of its image counts only if it was just pulled or started."""
+        image = self.daemon.image(reference) if is_current else None
+        return self.files.release_of(reference, image.repo_digests if image else ())
 
     def _pull(self, step: PullImages) -> None:
         # Under the policy `missing`, Compose would keep a tag that this host already has.

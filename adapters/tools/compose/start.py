@@ -46,6 +46,7 @@ class Starter:
     def run(self, timeout_s: int) -> None:
         """Start the services. Only the time of waiting counts towards the timeout. Raises: Failure."""
         pending, waited_s, shown = list(self.needs), 0.0, ""
+        command = "weave compose-up" + (" --pull" if any(it.images for it in self.releases.values()) else "")
         if blocked := self._blocked(pending, is_late=False):
             current = up_to_date(self.compose, self.daemon, self.files, self.project, blocked)
             self.on_started(current)
@@ -58,9 +59,9 @@ class Starter:
                 pending = list(blocked)
                 continue
             text = listed(need for needs in blocked.values() for need in needs)
-            order = order_of_hosts((need for needs in blocked.values() for need in needs.values()), self.me)
+            order = order_of_hosts((need for needs in blocked.values() for need in needs.values()), self.me, command)
             if waited_s >= timeout_s:
-                advice = order or "Run 'weave compose-up' there, with the same files, and then here again"
+                advice = order or f"Run '{command}' there, with the same files, and then here again"
                 raise Failure(
                     f"{listed(pending)} not started: waited {timeout_s} s for {text}. {advice}; "
                     "'docker compose up -d' starts without waiting"

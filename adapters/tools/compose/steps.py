@@ -5,7 +5,7 @@ Every step can be repeated, and none deletes a volume.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from adapters.tools.compose.dependencies import Need
@@ -142,6 +142,9 @@ class StartServices:
     timeout_s: int
     records_jobs: bool = True
     """Other hosts learn the release of each job as soon as it has started."""
+    pulled: Collection[str] = ()
+    """The images that this run has pulled, and that are therefore the newest. Another host's job must have used the
+    same. Any other image may be outdated here, or built on each host."""
 
     def __str__(self) -> str:
         awaited = listed(f"{need.service} on {listed(need.hosts)}" for needs in self.needs.values() for need in needs)

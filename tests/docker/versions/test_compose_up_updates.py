@@ -2,29 +2,30 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, Directory, install_previous, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
-from tests.docker.versions.docker_pair import Pair, address_of
+from tests.docker.versions.docker_pair import ADDRESSES, Pair, address_of
 from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.support import debian_root
 from tests.support.busybox import IMAGE
-from tests.support.docker_host import DockerHost, eventually
+from tests.support.docker_host import eventually
 from tests.support.download_cache import UnavailableError
 from tests.support.releases import PREVIOUS
 
 pytestmark = [pytest.mark.nightly("further variants of a Compose project"), requirements]
 REGISTRY = "127.0.0.1:5000"
-REGISTRY_CONFIG = f"{{version: 0.1, storage: {{inmemory: {{}}}}, http: {{addr: '{REGISTRY}'}}}}"
+REGISTRY_CONFIG = "{version: 0.1, storage: {inmemory: {}}, http: {addr: ':5000'}}"
 AS_OF_0_11 = r"""busybox sed -i -e '1s/, "claims": .*/}/' -e '/^  directory:/d' -e '/^  peers:/d' -e '/^    wnl/d'"""
 """Removes from the project's files what 0.11.0 did not write."""
 
 
-def serve_registry(host: DockerHost, log: Path) -> None:
+@pytest.fixture(scope="module")
+def registry(launched: Pair, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Run a registry on the first host. The second has it on loopback too, where Docker needs no TLS."""
+    (host, other), log = launched, tmp_path_factory.mktemp("registry") / "log"
     try:
         program = debian_root.registry().read_bytes()
     except UnavailableError as error:
@@ -32,7 +33,8 @@ def serve_registry(host: DockerHost, log: Path) -> None:
     host("sh", "-ec", "cat >/tmp/registry; chmod +x /tmp/registry", data=program)
     host("sh", "-ec", "cat >/tmp/registry.yml", data=REGISTRY_CONFIG.encode())
     host.spawn("/tmp/registry", "serve", "/tmp/registry.yml", log=log)
-    eventually(lambda: host.succeeds("busybox", "wget", "-qO-", f"http://{REGISTRY}/v2/"))
+    other.spawn("busybox", "nc", "-ll", "-p", "5000", "-e", "busybox", "nc", ADDRESSES[0], "5000", log=log)
+    eventually(lambda: other.succeeds("busybox", "wget", "-qO-", f"http://{REGISTRY}/v2/"))
 
 
 def release(directory: Directory, name: str, script: str) -> None:
@@ -43,11 +45,11 @@ def release(directory: Directory, name: str, script: str) -> None:
         docker rm base; docker push -q {image}; docker rmi {image}; [ -z "$old" ] || docker tag $old {image}""")
 
 
-def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair: Pair, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("registry")
+def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair: Pair) -> None:
     web = {"image": f"{REGISTRY}/web:1", "stop_signal": "SIGKILL", "restart": "always", "pull_policy": "missing"}
     job = {"image": f"{REGISTRY}/job:1"}
     a = Directory(pair, 0, "app", {"web": web, "job": job, "worker": {"image": f"{REGISTRY}/worker:1"}})
-    serve_registry(a.host, tmp_path / "registry.log")
     for name, script in {"web": "echo first; sleep 9999", "job": "true", "worker": "sleep 9999"}.items():
         release(a, name, script)
     a("weave compose-up $B=worker $A")
@@ -65,6 +67,24 @@ def test_an_update_pulls_only_this_hosts_images_and_stops_at_a_bad_release(pair:
     release(a, "job", "exit 7")
     assert "job has exited with status 7" in a.refusal("weave compose-up --pull --wait")
     assert "no service was changed" in a.refusal("busybox sed -i s/job:1/job:2/ compose.yaml; weave compose-up --pull")
+
+
+@pytest.mark.usefixtures("registry")
+def test_a_pulled_image_waits_for_a_migration_from_the_same_image(pair: Pair) -> None:
+    image, completed = f"{REGISTRY}/shop:1", {"condition": "service_completed_successfully"}
+    web = {"image": image, "stop_signal": "SIGKILL", "depends_on": {"migrate": completed}}
+    a, b = on_both(pair, "shop", {"web": web, "migrate": {"image": image, "command": ["sh", "-c", "true"]}})
+    release(a, "shop", "echo first; sleep 9999")
+    b("weave compose-up $A=web $B=migrate")
+    a("weave compose-up --pull $A=web $B=migrate")
+
+    release(a, "shop", "echo second; sleep 9999")
+    refusal = a.refusal("weave compose-up --pull --timeout 0")
+    assert "completed with another image under that tag" in refusal
+    assert "Run 'weave compose-up --pull' there" in refusal
+    assert a("docker logs shop-web-1") == "first"
+    b("weave compose-up --pull")
+    assert a("weave compose-up --pull --wait >&2; docker logs shop-web-1") == "second"
 
 
 def test_a_project_of_the_previous_release_keeps_running_and_survives_a_rename_a_move_and_a_downgrade(

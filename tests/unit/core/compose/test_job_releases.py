@@ -45,3 +45,27 @@ def test_a_run_that_does_not_start_a_job_leaves_its_release() -> None:
     after = replace(before, digest="2222", job_releases=entries_of(DECLARED, before, {}))
     assert mismatch_of(OURS, last_release("migrate", after)) is Mismatch.FILE
     assert entries_of(replace(DECLARED, optional=("migrate",)), before, {}) == ()
+
+
+NEW, OLD = f"shop@sha256:{'2' * 64}", f"shop@sha256:{'1' * 64}"
+
+
+@pytest.mark.parametrize(
+    ("pulled", "image", "theirs", "expected"),
+    [
+        ([NEW], "shop", [OLD], Mismatch.IMAGE),
+        ([NEW], "shop", [OLD, f"docker.io/library/{NEW}"], None),
+        ([OLD, NEW], "shop", [NEW], None),
+        pytest.param([NEW], "shop", [], None, id="loaded from a file"),
+        pytest.param([NEW], "shop", [f"mirror/{OLD}"], None, id="tagged from another repository"),
+        pytest.param([NEW], "mirror/shop", [f"mirror/{OLD}"], None, id="overridden"),
+        pytest.param([NEW], "shop", [f"shop@sha256:{digit * 64}" for digit in "34567"], None, id="too many digests"),
+        pytest.param([], "shop", [OLD], None, id="not pulled here"),
+    ],
+)
+def test_an_image_that_was_just_pulled_needs_a_job_from_the_same_image(
+    pulled: list[str], image: str, theirs: list[str], expected: Mismatch | None
+) -> None:
+    entries = entries_of(DECLARED, DECLARED, {"migrate": release_of("my own.yaml", "2222", image, theirs)})
+    ours = release_of("my own.yaml", "2222", "shop", pulled)
+    assert mismatch_of(ours, last_release("migrate", replace(DECLARED, job_releases=entries))) is expected

@@ -51,10 +51,10 @@ def test_a_placement_that_has_missed_a_move_of_data_is_not_advised_although_it_w
 def test_the_serial_is_published_and_outranks_the_containers() -> None:
     shop = PlacedShop()
     shop.whole(serial=1)
-    shop.declare(shop.home, words="home=db,web", serial=2, job_releases=("job 1 2 3 compose.yaml",))
+    shop.declare(shop.home, words="home=db,web", serial=2, job_releases=("job 1 2 3 4 compose.yaml",))
     assert "on vps, and run 'weave compose-up home=db,web vps='" in shop.problems()["project-differs"]
     items = {it["Host"]: (it["Serial"], it["JobReleases"]) for it in placement_items(shop.vps.replica.facts)}
-    assert items == {"vps": (1, ()), "home": (2, ("job 1 2 3 compose.yaml",))}
+    assert items == {"vps": (1, ()), "home": (2, ("job 1 2 3 4 compose.yaml",))}
 
 
 @pytest.mark.parametrize(
