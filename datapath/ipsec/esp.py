@@ -7,6 +7,15 @@ read and delete these objects.
 No VXLAN packet is sent in plaintext during setup or removal. An nftables table (`datapath.firewall.overlay_firewall`)
 drops VXLAN traffic with a peer, and this module adds an exception for the peer only while the peer's policies are
 installed. While a policy has no SA, the kernel drops the packets that match the policy.
+
+The cipher is the one that needs the fewest instructions on the two CPUs, and the hosts choose it inside their
+authenticated connection. The replay window has 4,096 packets.
+
+weavenet uses ESP instead of WireGuard for three reasons:
+
+- FIPS 140 approves AES-GCM, but not WireGuard's ChaCha20-Poly1305.
+- CPUs accelerate AES, and some NICs can offload ESP, although weavenet does not configure that.
+- ESP in transport mode adds at most 37 bytes to VXLAN. WireGuard adds 60 bytes, or 80 over IPv6.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The entries of the access list, and the copy of that list which a host keeps outside its journal."""
+"""The entries of the access list, and the copy of that list which a host keeps outside its journal.
+
+After losing its journal, the host is therefore still locked, and still recognises its neighbours.
+"""
 
 from __future__ import annotations
 
