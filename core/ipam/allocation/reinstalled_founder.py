@@ -11,7 +11,7 @@ The host abandons its ring only if all of the following are true:
 
 - It was launched without peers and without `--ipalloc-init`.
 - Its ring is less than 10 minutes old and has never been shared with another host.
-- The other ring has the same IP range and has had several owners.
+- The other ring has the same IP range, has had several owners, and is not tentative.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Both the ring (`core.ipam.ring.owned_ranges`) and the named networks (`core.networks.addresses`) ask this module. An
 address without a doubt comes first, and then the others in the order of `Doubt`.
+
+The successor of a first host allocates from the upper half of each subnet first, because a first host that is launched
+again starts at the bottom.
 """
 
 from __future__ import annotations

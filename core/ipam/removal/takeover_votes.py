@@ -39,6 +39,14 @@ While it waits, these events may happen:
 - The remover restarts: It asks all hosts again, because they may have responded to another remover in the meantime.
 - The remover dies: Another host must remove it together with the hosts that it was removing.
 
+A host that can reach at most half of the others keeps the 30-second limit, so that both sides of a partition cannot
+start a takeover without one.
+
+A majority of the fences is not enough. Two hosts that are partitioned from 998 others keep working, and one may
+transfer addresses to the other. If the donor then dies, none of the 998 knows about the transfer. A majority could
+decide safely only if every transfer also required a majority, but then a partitioned host that runs out of addresses
+could not start containers. Waiting is cheaper: it only leaves one host's addresses unused for a while.
+
 Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
 
