@@ -11,7 +11,7 @@ format as over UDP, padded with zeros to a multiple of 8. Each datagram is authe
 the connection needs no protection of its own. An on-path attacker can only delay or interrupt it, as with UDP.
 
 Data that TCP does not accept immediately is queued. If the queue is full, frames are tail-dropped, which slows down the
-containers' own TCP connections. Control messages are sent ahead of queued frames.
+containers' own TCP connections. Control messages are sent ahead of queued frames. The queue holds about 250 KB.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ stream. The file has one row per fact, so the cost of a commit depends on the si
 state. It also has one row per stream, with checksums that detect corruption when the file is opened.
 
 All calls block on disk I/O. `journal.py` locks the file, and runs the commits on a dedicated thread.
+
+The journal preallocates 4 MiB for its log if at least 8 MiB are free.
 """
 
 from __future__ import annotations
