@@ -4,6 +4,8 @@ python -m bench.compose_transfer
 
 The downtime is the time from the exit of the old container to the start of the new one, as Docker reports them. The
 baseline stops the container, runs `tar | ssh tar` as root, syncs, and starts the service with Compose.
+
+The downtime in `docs/reference/figures.md` is the median of three rounds. The largest process took 52 MB for 2 GB.
 """
 
 from __future__ import annotations

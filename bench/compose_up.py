@@ -4,6 +4,9 @@
 
 It compares the time to start 12 services in three levels, and the CPU time of a run that changes nothing. That is the
 time of the command and of all programs that it starts, without Docker's daemon and the agent.
+
+A run that changes nothing took 2.7 times the CPU time of Compose with 3 services, and 2.4 times with 30, on the machine
+of `docs/reference/figures.md`.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@
 The phases are `idle`, `stall` and `join`; the default is all. The network is always formed first, two hosts at a time.
 Needs root. A size that does not fit into this machine is skipped. If `WEAVE_NET_DIR` contains Weave Net's router
 `weaver`, that is measured as well, without its fast datapath.
+
+CPU times include all of a host's processes, and the programs that they run. If all hosts share two CPUs, the time to
+form a network is about half of their total CPU time.
 """
 
 from __future__ import annotations

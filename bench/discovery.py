@@ -3,6 +3,8 @@
     python -m bench.discovery
 
 After each change, Traefik lists the containers and then inspects every one, so that is measured too.
+
+With version 0.16, the socket's process took 27 MB for 1,000 containers.
 """
 
 from __future__ import annotations

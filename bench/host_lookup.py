@@ -3,6 +3,9 @@
     python -m bench.host_lookup    # as root
 
 The host boots systemd and systemd-resolved in namespaces of its own. Both clients call `getaddrinfo` of glibc.
+
+With version 0.18.0, on the machine of `docs/reference/figures.md`, a lookup through systemd-resolved took 0.33 ms,
+against 0.11 ms in a container. For A and AAAA together, it took 0.48 ms against 0.14 ms.
 """
 
 from __future__ import annotations

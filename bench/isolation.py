@@ -5,6 +5,11 @@
 Each release has two linked hosts with Docker. They take turns in every round, and each figure is the median of the
 rounds' ratios. All figures are taken with few containers on the first host, and again with many. Exports and policies
 have each release's defaults, and the policy exists only for the figures that name it.
+
+Compared with 0.17.0, the isolation in 0.18.0 costs at most 5% of a TCP stream's throughput, and 2% of the time of
+`docker run`. That was measured on Linux 7.3 and Python 3.15, with 3 and with 300 containers, for a published port, an
+export, an outbound connection and the overlay with a policy. The figures are medians of 40 rounds for throughput and of
+12 for `docker run`, and vary by about 5% between runs.
 """
 
 from __future__ import annotations

@@ -6,6 +6,13 @@ The agent runs in one network namespace. This program runs in a second one, acts
 the state of all other hosts, which are synthetic (`bench.made_up_network`). Half of them run Compose projects, and the
 others pods. The results are CPU times, so other load on the machine has little effect on them. A stall is the CPU time
 that the agent uses between receiving a heartbeat and answering it.
+
+Each host has 12 links, and each container one name and five labels. The agent has a history of 128 MiB, because the
+default is too small for this network. The values in `docs/reference/figures.md` are the median of three runs. In those,
+processing a container start on another host took 3.0 to 6.5 ms, at 20 starts per second.
+
+The upper limit of about 60,000 containers is calculated: the eBPF maps hold 65,536 MAC addresses, and a new host must
+receive all facts within 64 MiB.
 """
 
 from __future__ import annotations

@@ -5,6 +5,10 @@
 Each network joins two hosts, and is measured twice: with one ping every two seconds, like a health check, and idle.
 The figures are the IP bytes on the underlay in both directions, extrapolated to 30 days. wireguard-go sends a keepalive
 every 25 s, as it must behind a NAT. All networks run at the same time, because bytes do not depend on the load.
+
+Each measurement takes two minutes. With hole punching, a pair that stays relayed spends less than 5 MB a month on
+attempts, and one with a peer that stays down less than 100 MB. Ordinary dials of that peer add about 50 MB, or 120 MB
+with IPv6.
 """
 
 from __future__ import annotations

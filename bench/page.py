@@ -5,6 +5,9 @@
 
 The server is a separate process that runs the agent's real state machine and HTTP server on synthetic data
 (`bench.crowd`). It adds one container per second.
+
+The agent limits itself to 1.5% of one core for updating the map while the web UI is open, and uses none otherwise. To
+stay within this limit, it pauses for a minute after each second of work.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@
 
 The network has 500 containers in one subnet unless the argument says otherwise. Each application has two of them, and a
 policy of its own. Each project has five applications.
+
+With 500 containers and 250 policies, the panels took 0.45 to 0.7 s of CPU time after a change of either, on a busy
+machine. The next update of the map then waits for 30 to 45 s.
 """
 
 from __future__ import annotations

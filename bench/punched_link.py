@@ -4,6 +4,9 @@
 
 Both networks have two homes behind Linux NATs, so their packets pass the same routers. For the ordinary link, a router
 forwards the ports. The two are measured in turn, and the result is the median of the ratios of all rounds.
+
+With version 0.16, on the machine of `docs/reference/figures.md`, the punched link was 1.02 times as fast, in nine
+rounds.
 """
 
 from __future__ import annotations

@@ -4,6 +4,10 @@
 
 Two hosts with Docker run README's commands. One starts containers, and the other is measured. Its state is in a
 directory under /var/tmp, which must be on a disk.
+
+The processes share pages, so their own sizes add up to more than the total in `docs/reference/figures.md`: agent 86
+MiB, Docker plugin 25, Docker proxy 25, DNS server 21, and sleeve 21. Most of that is imported Python code. The writes
+exclude the file system's own journal.
 """
 
 from __future__ import annotations

@@ -5,6 +5,9 @@
 The host is a network namespace without peers. With `docker`, it also runs the Docker proxy and the Docker plugin; no
 Docker daemon is needed. Each command's CPU time is reported too, because it depends less on other load than the elapsed
 time does. Memory is the size of the processes' distinct resident pages.
+
+With version 0.16, on the machine of `docs/reference/figures.md`, an idle host without Docker took 100 MiB and 0.1% of
+one core.
 """
 
 from __future__ import annotations

@@ -6,6 +6,20 @@ It needs root and `./setup.sh .venv machines`, but no KVM. Each guest takes some
 `bench/instruction_counts.py`. The logs and results stay in `bench/results/GUEST/`.
 
 ESP and the sleeve run with each of their ciphers. The benchmark fails if weavenet has chosen a clearly worse one.
+
+The guests have MTU-sized packets, GRO and Docker's netfilter hooks, and each value is the median of three rounds.
+`docs/reference/figures.md` has the results with AES instructions. These are the results of version 0.16 without them,
+relative to weavenet's ESP with ChaCha20-Poly1305:
+
+                                                      TCP             64-byte datagram    Round trip
+    weavenet, ESP, in instructions                    83.2 per byte   69,000              132,000
+    weavenet, ESP with `esp4_offload`                 0.87            0.89                0.92
+    weavenet, encrypted sleeve                        0.73            0.57                1.09
+    An overlay configured like Docker's               1.83            0.99                1.03
+    Kernel WireGuard                                  1.09            0.71                0.94
+    Kernel WireGuard, threads scheduled in batches    0.86            0.62                1.00
+
+On Linux 6.12, `esp4_offload` sometimes adds about 45 instructions per TCP byte.
 """
 
 from __future__ import annotations

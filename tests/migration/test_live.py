@@ -2,6 +2,11 @@
 
 `WEAVE_MIGRATION_RUNS=5` repeats each order. Pauses depend on the machine's load, so they are written to
 `build/test-results/migration-pauses.txt` and not asserted.
+
+The pauses in `docs/reference/figures.md` come from ten migrations of three hosts, some with two hosts at once, and from
+three migrations of three Kubernetes nodes. Weave Net 2.8.1 was built from source with one patch. This repeats them:
+
+    WEAVE_MIGRATION_RUNS=5 WEAVE_NET_DIR=DIRECTORY .venv/bin/pytest tests/migration/test_live.py -k containers_keep
 """
 
 from __future__ import annotations
