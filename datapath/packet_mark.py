@@ -35,6 +35,10 @@ This order holds for one pass through the host. A packet keeps bit 28 on a secon
 when it crosses a linked bridge (`weave attach-bridge`), or when the VXLAN device turns it into a "too big" error.
 
 Kubernetes uses bits 14 and 15, and Tailscale 16 to 23. Cilium and Calico may set any of the upper 16, including ours.
+
+When weavenet masquerades a connection, it clears kube-proxy's bit `0x4000`, as kube-proxy's own rule would. The
+tunnel's packets inherit the mark of the packet inside, apart from that bit and Tailscale's `0x40000`, which both
+request masquerading.
 """
 
 FOLLOWED = 1 << 24
