@@ -3,8 +3,8 @@
 A host announces a new fact by its sequence number (`Have`). A neighbour that lacks the fact requests it (`Need`) and
 receives it (`Deltas`), so each fact is sent to each host once. A host announces its own facts only once they are on
 disk. Each end of a link delays its announcement by a short random time, and omits what the other end has announced
-meanwhile, so a fact costs about one announcement per link. Announcements may be lost, so a host also periodically
-compares a digest of all its facts with one neighbour (anti-entropy).
+meanwhile, so a fact costs about one announcement per link. Announcements may be lost, so a host also compares a
+digest of all its facts with one neighbour about every ten seconds (anti-entropy).
 
 While many hosts are being added, every host writes facts about its new links. Two rules limit that traffic:
 - In a full mesh of more than `TINY_MAX` hosts, the writer of a fact sends it to its neighbours without an announcement.
