@@ -33,6 +33,14 @@ INTRODUCTION = ""
 ORDER = "docker exec shop-db-1 redis-cli get order"
 RELEASE = "docker exec shop-web-1 wget -qO- http://127.0.0.1/"
 CONTAINERS = "docker ps -a --format '{{.Names}} {{.State}}'"
+DEPLOYED = """== home1
+ready or completed: db, migrate
+== home2
+ready or completed: web
+== vps
+ready or completed: web
+"""
+"""What `deploy.sh` prints for a good release, before the line that the page shows."""
 
 
 @pytest.fixture(scope="module")
@@ -112,16 +120,21 @@ def test_the_ssh_loop_updates_hosts_behind_a_nat_and_stops_at_a_bad_release(guid
     laptop.run(f"if ssh -o ConnectTimeout=1 {ADDRESSES['home1']} true; then echo 'the NAT is open'; false; fi")
     guide.release("nginx:alpine", serving("second"))
     for example in blocks(UPDATES, without=(TOOLS,)):
-        if example.section == "Change the Compose file" and "weave compose-up" in example.text:
+        adds_migration = example.section == "Change the Compose file" and "weave compose-up" in example.text
+        expected_output = example.expected_output
+        if adds_migration:
             assert home2.run(RELEASE) == "second" != server.run(RELEASE)
         elif example.fails:
             assert home2.run(RELEASE) == server.run(RELEASE) == "third"
             guide.release("nginx:alpine", "trap exit TERM; sleep 9999 & wait")
         elif "sh deploy.sh" in example.text:
             guide.release("nginx:alpine", serving("third"))
-        guide.run(UPDATES, example)
-        if example.fails:
-            guide.follow(RECIPES, "Check the replicas after a bad release")
+            expected_output = f"{DEPLOYED}{expected_output}"
+        guide.run(UPDATES, replace(example, expected_output=expected_output))
+        if adds_migration:
+            guide.follow(RECIPES, "Check the completed migration")
+        elif example.fails:
+            guide.follow(RECIPES, "Check the replicas after a bad release", "Read the logs of all hosts")
     assert server.run(RELEASE) == "third"
     assert guide.shells["home1"].run("docker exec shop-db-1 redis-cli get schema") == "2"
 

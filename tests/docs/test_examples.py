@@ -36,7 +36,7 @@ SECTIONS_WITH_OWN_TESTS = (
     ("monitoring.md", "Prometheus and Grafana"),
     ("services.md", "Forward ports between a server and a home"),
 )
-RECIPES = {"policy.md": Path(__file__).parent / "recipes" / "policy.md"}
+RECIPES = {name: Path(__file__).parent / "recipes" / name for name in ("policy.md", "troubleshooting.md")}
 """By page, further examples that run after it, on the hosts that it has set up."""
 CHECKOUT = "checkout"
 """The location that stands for the reader's checkout of the project, on this machine."""
