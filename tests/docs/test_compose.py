@@ -91,6 +91,7 @@ def test_a_database_keeps_its_data_through_a_failed_backup_a_restore_and_a_move(
 def test_traefik_publishes_a_project_of_another_host_and_monitoring_names_a_stopped_service(guide: Guide) -> None:
     guide.follow("monitoring.md", "Check a Compose project", "Uptime monitors", "Prometheus and Grafana")
     guide.follow("reverse-proxy.md", "Share the labels", "Publish Compose projects with Traefik")
+    guide.follow(RECIPES.with_name("traefik.md"), "Check the converted network")
 
 
 def test_projects_with_a_fixed_subnet_or_a_cluster_are_spread_and_one_returns_to_a_host(guide: Guide) -> None:
