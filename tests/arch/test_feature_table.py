@@ -1,4 +1,4 @@
-"""Checks the table of features, with which the architecture page begins, against the source tree."""
+"""Checks the table of features in `CONTRIBUTING.md` against the source tree."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/explanation/architecture.md"
+PAGE = ROOT / "CONTRIBUTING.md"
 INSTALLED_PACKAGES = ("adapters", "core", "crdt", "datapath", "sim")
 SOURCE_SUFFIXES = (".py", ".c", ".mjs")
 PATH = re.compile(r"`([\w.]+/[\w./*]*)`")
