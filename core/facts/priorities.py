@@ -1,7 +1,26 @@
 """Divides the limited size of this host's stream among its facts. Every threshold of the stream is in this list.
 
 `core.facts.publisher` applies the list to derived facts. Code that writes a decision checks `Context.room_for`, or
-`Context.excess` for a request. `docs/reference/facts.md` shows the list.
+`Context.excess` for a request.
+
+A host's stream holds 1,024 KiB. A request that does not fit is rejected.
+A derived fact that does not fit evicts those below it in this table, from the bottom, or else waits.
+Facts are also evicted when less than 154 KiB are free.
+
+| Facts | KiB that a new one must leave free | Can be evicted |
+|---|---|---|
+| The host's identity and links | 0 | No |
+| Other facts about the host, and recovered facts | 64 | No |
+| Addresses, DNS records, services and policies | 102 | No |
+| Placements of Compose projects | 170 | No |
+| Attached containers of placed projects | 170 | Yes |
+| Other containers of placed projects | 170 | Yes |
+| Service endpoints, which other hosts can cause | 192 | No |
+| Unusually large pod metadata | 256 | No |
+| Attached containers | 256 | Yes |
+| Stopped containers and sidecars | 256 | Yes |
+| Shared labels | 341 | Yes |
+| Containers on Docker's own networks | 512 | Yes |
 """
 
 from __future__ import annotations

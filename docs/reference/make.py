@@ -51,7 +51,7 @@ def facts() -> str:
         "`core/facts/types.py` defines each type of fact, with its key and its fields. A fact's body is a MessagePack",
         "map. The number in a type's name is its schema version. Hosts store and forward unknown types and fields.",
     ]
-    return "\n".join((*lines, "", *_fact_recovery(), "", *_fact_priorities())) + "\n"
+    return "\n".join((*lines, "", *_fact_recovery())) + "\n"
 
 
 def _fact_recovery() -> list[str]:
@@ -69,26 +69,6 @@ def _fact_recovery() -> list[str]:
         "|---|---|",
     ]
     return lines + [f"| `{kind}` | {RULES[shape].loss} |" for kind, shape in KINDS.items() if RULES[shape].loss]
-
-
-def _fact_priorities() -> list[str]:
-    from core.facts.priorities import EVICTION_SIZE, Priority
-    from crdt.fact import STREAM_SIZE_MAX
-
-    lines = [
-        "## Priorities",
-        "",
-        f"A host's stream holds {STREAM_SIZE_MAX // 1024:,} KiB. A request that does not fit is rejected.",
-        "A derived fact that does not fit evicts those below it in this table, from the bottom, or else waits.",
-        f"Facts are also evicted when less than {EVICTION_SIZE // 1024} KiB are free.",
-        "",
-        "| Facts | KiB that a new one must leave free | Can be evicted |",
-        "|---|---|---|",
-    ]
-    for priority in Priority:
-        evictable = "Yes" if priority.is_evictable else "No"
-        lines.append(f"| {priority.description} | {priority.reserved_size // 1024} | {evictable} |")
-    return lines
 
 
 def cli() -> str:
