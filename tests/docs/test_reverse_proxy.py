@@ -37,10 +37,12 @@ SOCKET_PIDS = (
 """Prints the running processes of this host's discovery socket."""
 LAUNCH = "weave launch --share-labels traefik."
 PAGE = DOCS / "how-to" / "reverse-proxy.md"
+RECIPES = Path(__file__).parent / "recipes" / "traefik.md"
 SECTIONS = (
     (PAGE, "Share the labels"),
-    (Path(__file__).parent / "recipes" / "traefik.md", "Publish containers without Compose"),
+    (RECIPES, "Publish containers without Compose"),
     (PAGE, "Scrape containers with Prometheus"),
+    (RECIPES, "Start Prometheus"),
 )
 """The sections that are run, in order. `test_compose.py` runs the one on Compose projects."""
 NGINX_CONFIG = """daemon off; master_process off; user root; pid /dev/shm/pid; error_log stderr; events {}
