@@ -61,9 +61,7 @@ def _fact_recovery() -> list[str]:
     lines = [
         "## Recovery",
         "",
-        "A host whose journal was lost or restored from a backup starts a new stream. It derives its facts again from",
-        "local state, or recovers them from its peers or from the restored journal; `core/facts/recovery.py` has the",
-        "method for each type. Only these types lose something:",
+        "After a [lost or restored journal](../explanation/crdt.md#recovery), only these types lose something:",
         "",
         "| Type | What a restore loses |",
         "|---|---|",
