@@ -4,7 +4,7 @@
 `build/test-results/migration-pauses.txt` and not asserted.
 
 The pauses in `docs/reference/figures.md` come from ten migrations of three hosts, some with two hosts at once, and from
-three migrations of three Kubernetes nodes. Weave Net 2.8.1 was built from source with one patch. This repeats them:
+three migrations of three Kubernetes nodes. Weave Net 2.8.1 was built from source with one patch. To repeat the former:
 
     WEAVE_MIGRATION_RUNS=5 WEAVE_NET_DIR=DIRECTORY .venv/bin/pytest tests/migration/test_live.py -k containers_keep
 """

@@ -27,9 +27,10 @@ Concurrent events have these results:
 
 In a network with more than 32 hosts, a takeover has no time limit. That is safe, because a fence is stored on disk, and
 only the remover can lift it. A host that responded on Monday and is down on Tuesday cannot have accepted anything from
-the dead host in between. No step depends on a clock.
+the dead host in between. No step depends on a clock. A remover that can reach at most half of the other hosts still
+gives up after 30 seconds, so at most one side of a partition waits without a limit.
 
-While it waits, these events may happen:
+While a takeover waits, these events may happen:
 
 - New hosts join: They must respond too. Earlier responses remain valid.
 - Another host dies: The operator can add it. A group of dead hosts is removed once every host outside the group has
@@ -38,9 +39,6 @@ While it waits, these events may happen:
   ten seconds, or two minutes if the host publishes no new fact.
 - The remover restarts: It asks all hosts again, because they may have responded to another remover in the meantime.
 - The remover dies: Another host must remove it together with the hosts that it was removing.
-
-A host that can reach at most half of the others keeps the 30-second limit, so that both sides of a partition cannot
-start a takeover without one.
 
 A majority of the fences is not enough. Two hosts that are partitioned from 998 others keep working, and one may
 transfer addresses to the other. If the donor then dies, none of the 998 knows about the transfer. A majority could
