@@ -4,7 +4,7 @@ Each datagram has a sequence number, its counter. A counter is accepted only onc
 decoder calls `fresh` before it decrypts a batch of datagrams, and `accept` once they are authenticated. The window is a
 bitmap in one integer, so a whole batch is recorded with a shift and a mask.
 
-The window has 16,384 datagrams. Control messages need none, because they are strictly ordered.
+Control messages between agents need no window, because they are strictly ordered.
 
 Source: RFC 6479, RFC 4303 §3.4.3.
 """

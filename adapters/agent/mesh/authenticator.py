@@ -3,8 +3,6 @@
 `transport.py` calls `authenticate` for each inbound and outbound connection, before any message is exchanged. This
 module does the socket I/O for the handshake protocol in `handshake.py`. Each handshake lets the other end test one
 password, so failed handshakes are rate-limited per remote IP address.
-
-A host handles up to 256 incomplete handshakes at a time.
 """
 
 from __future__ import annotations
