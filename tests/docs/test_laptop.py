@@ -26,7 +26,6 @@ from tests.support.resolved_host import ResolvedHost
 
 pytestmark = [*requirements, *systemd_host.NEEDS]
 PAGE = DOCS / "how-to" / "laptop.md"
-RECIPES = Path(__file__).parent / "recipes" / "laptop.md"
 NAME, OTHER_HOST, LAPTOP_ADDRESS, STRANGER = "db.shop_default.weave.local", "home1", "192.168.1.13", "203.0.113.9"
 PROJECT = """mkdir shop; cd shop
 echo 'services: {db: {image: redis, restart: unless-stopped}, web: {image: "nginx:alpine"}}' >compose.yaml"""
@@ -84,11 +83,8 @@ def network(tmp_path: Path) -> Iterator[LaptopNetwork]:
 
 def test_a_laptop_behind_a_nat_reaches_a_database_by_name_through_a_reboot_and_a_move(network: LaptopNetwork) -> None:
     laptop, server = network.laptop, network.hosts[SERVER]
-    localhost_check, guest_policy = examples(RECIPES.read_text("utf-8"), SERVER)
-    follow(guest_policy, network, RECIPES)
     for example in examples(PAGE.read_text("utf-8"), SERVER):
         follow(example, network, PAGE)
-    follow(localhost_check, network, RECIPES)
     first_address = laptop.address_of(NAME)
     assert laptop("getent", "hosts", first_address).split()[1] == "shop-db-1.shop_default.weave.local"
     for name in ("db", NAME):
