@@ -18,6 +18,7 @@ from pathlib import Path
 
 from adapters.shared.join_token import FORM, resembles_token
 from adapters.shared.options.go_flags import LaunchArguments
+from adapters.shared.options.settings import value_options
 from adapters.shared.password_mistakes import password_warning
 
 FILE = Path("/etc/default/weave")
@@ -39,6 +40,7 @@ _PASSWORD_LINE = re.compile(
 """A line that was meant to set a password."""
 _COMMENT = re.compile(r"(?:^\ufeff?\s*[#;]|\s#).*")
 _COMMENT_AFTER_QUOTE = re.compile(rf"""^\s*{ARGUMENTS}\s*=\s*(["']).*?(\S*)\1\s+#""", re.MULTILINE)
+_ONLY_A_COMMENT = re.compile(r"""[^=]*=(?:""|'')?\s+#\s""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +69,10 @@ class Defaults:
     def has_password(self) -> bool:
         """Whether the agent gets a password from the file."""
         variables = self.variables
-        options = (re.match("--?(password|join)(-file)?(=|$)", arg) or FORM.fullmatch(arg) for arg in self.arguments)
-        return any(variables.get(name) for name in SECRETS) or any(options)
+        return any(variables.get(name) for name in SECRETS) or any(map(_sets_password, self.arguments))
 
     def problems(self) -> list[str]:
-        """Return a message for each mistake that loses a password. None of them quotes a value."""
+        """Return a message for each mistake that loses or adds a password. None of them quotes a value."""
         assigned = {line: name for line, name, _ in self._assignments()}
         problems = []
         for number, line in enumerate(self.text.replace("\0", "").split("\n"), 1):
@@ -84,7 +85,7 @@ class Defaults:
         pairs = zip(("", *args), args, strict=False)
         if any(_is_damaged_token(arg) for before, arg in pairs if "-password" not in f"{before} {arg}"):
             problems.append(f"{FILE}: the token in {ARGUMENTS} is incomplete or has other characters around it")
-        return problems
+        return [*problems, *self._passwords_in_comments()]
 
     def warnings(self) -> list[str]:
         """Return a message for each likely mistake with which the agent still starts. None of them quotes a value."""
@@ -110,6 +111,18 @@ class Defaults:
             if arg.startswith("#") and not (index and f"--{args[index - 1].lstrip('-')}" in value_options):
                 return list(args[:index])
         return list(args)
+
+    def _passwords_in_comments(self) -> Iterator[str]:
+        """Yield a message for each comment that admits hosts. Ignoring it would lock out those that rely on it."""
+        text, args = f"{FILE}: systemd does not remove the comment in", self.arguments
+        comment = args[len(self.without_comment(args, value_options())) :]
+        if any(_sets_password(re.sub("^--?old-", "--", arg)) for arg in comment):
+            yield f"{text} {ARGUMENTS}, so the password or token in it applies; delete the comment, or only its '#'"
+        lines, variables = self.text.split("\n"), self.variables
+        last_lines = {name: lines[number - 1] for number, name, _ in self._assignments()}
+        for name in PASSWORD_VARIABLES:
+            if variables.get(name) and _ONLY_A_COMMENT.match(last_lines[name]):
+                yield f"{text} {name}, so it is the password; delete it, or put it in quotation marks to keep it"
 
     def _assignments(self) -> Iterator[tuple[int, str, str]]:
         """Yield the line number, name and value of each assignment that systemd accepts."""
@@ -150,6 +163,10 @@ def read() -> Defaults:
 def _unquoted(text: str) -> str:
     inside = text[1:].removesuffix(text[0])
     return inside if text[0] == "'" else re.sub(r'\\(?:\n|(["\\`$]))', r"\1", inside)
+
+
+def _sets_password(arg: str) -> bool:
+    return bool(re.match("--?(password|join)(-file)?(=|$)", arg) or FORM.fullmatch(arg))
 
 
 def _is_damaged_token(arg: str) -> bool:

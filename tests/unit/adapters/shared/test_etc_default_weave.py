@@ -44,3 +44,37 @@ def test_password_that_looks_like_another_gets_a_warning(line: str, password: st
     assert cause in warning
     assert "hunter" not in warning
     assert Defaults(line.format("hunter\xe9")).warnings() == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "WEAVE_ARGS=host1 # --old-password none",
+        "WEAVE_ARGS=host1 #before: --password=hunter2",
+        'WEAVE_ARGS="host1" # --password-file /etc/hunter2',
+        f"WEAVE_ARGS=host1 # {TOKEN}",
+        "WEAVE_PASSWORD= # hunter2",
+        'WEAVE_OLD_PASSWORD="" # hunter2',
+    ],
+)
+def test_comment_that_admits_hosts_is_reported_without_its_text(line: str) -> None:
+    (problem,) = Defaults(f"{line}\n").problems()
+    assert "systemd does not remove the comment" in problem
+    assert "hunter2" not in problem
+    assert TOKEN not in problem
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "WEAVE_PASSWORD=#hunter2",
+        "WEAVE_PASSWORD = #hunter2",
+        "WEAVE_PASSWORD='# hunter2'",
+        "WEAVE_PASSWORD=\n# a comment",
+        "WEAVE_PASSWORD= # replaced below\nWEAVE_PASSWORD=hunter2",
+        "WEAVE_ARGS=--nickname #1 --password hunter2",
+        "WEAVE_ARGS=--password #hunter2 --old-password none # the password is changing",
+    ],
+)
+def test_number_sign_in_a_value_is_no_comment(text: str) -> None:
+    assert Defaults(text).problems() == []
