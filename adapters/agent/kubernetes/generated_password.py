@@ -7,7 +7,7 @@ down, and fills the Secret again if that was recreated.
 These clusters generate nothing:
 
 - One that has run without a password, because its rolling update would split it, and so would undoing that.
-- One that is set up to join other hosts, which would not have the password.
+- One that is set up to join hosts other than its nodes, which would not have the password.
 
 The password keeps strangers out. Data between private addresses stays unencrypted (`Config.is_password_generated`),
 because encrypting it would cost every cluster ESP, or userspace where a cloud drops ESP.
@@ -20,7 +20,7 @@ import base64
 import json
 import os
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
@@ -28,7 +28,7 @@ from typing import NamedTuple
 from adapters.agent.kubernetes import range_division
 from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, Json, pause
 from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
-from adapters.agent.kubernetes.api_objects import has_run_weave
+from adapters.agent.kubernetes.api_objects import has_run_weave, node_of
 from adapters.agent.kubernetes.cluster_change import OTHER_SERVER_S, RETRY_S, SAME_SERVER_S, known_membership
 from adapters.agent.kubernetes.node_agent import NODES, read_cluster_identity
 from adapters.agent.kubernetes.range_division import CONFLICT, NAMESPACE, TRIES_MAX
@@ -38,6 +38,8 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import KEY_SIZE, keys_of, protect_process, stretched
+from adapters.shared.peer_address import parse_target
+from core.config import Config
 from core.health.diagnostic import INFO, ReportedProblem, alarm
 from core.health.problems import Problem
 from core.mesh.connections.passwords import with_passwords
@@ -165,13 +167,24 @@ async def _agree(client: ApiClient, settings: Settings, *, may_generate: bool) -
 async def _is_new_cluster(client: ApiClient, settings: Settings, cluster: str) -> bool:
     """Return whether no agent has run in the cluster, and none is meant to join other hosts. Raises: ApiError."""
     config, known = settings.config, known_membership(settings.data)
-    if config.joins_others or os.environ.get(MIGRATION_VARIABLE) or (known is not None and known.cluster == cluster):
+    is_observer = config.seed.mode == "observer"
+    if is_observer or os.environ.get(MIGRATION_VARIABLE) or (known is not None and known.cluster == cluster):
         return False
     if config.universe is not None and config.seed.mode == "consensus" and not config.seed.count:
         # This record is deleted with the manifest, whereas the marks of the nodes outlast an uninstall.
-        return not await range_division.is_in_use(client)
+        if await range_division.is_in_use(client):
+            return False
+        if not config.targets:
+            return True
     nodes, _ = await client.items(NODES)
-    return not any(map(has_run_weave, nodes))
+    return not any(map(has_run_weave, nodes)) and _has_only_nodes_as_peers(config, nodes)
+
+
+def _has_only_nodes_as_peers(config: Config, nodes: Iterable[Json]) -> bool:
+    """Return whether `KUBE_PEERS` names no host outside the cluster. With Weave Net, it had to list the nodes."""
+    parsed = (node.about for node in map(node_of, nodes) if node is not None)
+    own = {(host, config.port) for node in parsed for host in (node.name, *node.addresses, *node.external)}
+    return all(parse_target(target, config.port) in own for target in config.targets)
 
 
 async def _stored_or(client: ApiClient, proposal: str) -> str:

@@ -105,6 +105,28 @@ def test_cluster_that_a_password_would_split_gets_none(
     in_cluster(test)
 
 
+@pytest.mark.parametrize(
+    ("args", "has_password"),
+    [
+        ("10.0.0.7", True),
+        ("10.0.0.7:6783 first [2001:db8::7]:6783", True),
+        ("10.0.0.7 10.0.0.9", False),
+        ("10.0.0.7:7000", False),
+        ("--ipalloc-init=observer 10.0.0.7", False),
+    ],
+)
+def test_cluster_whose_peers_are_its_own_nodes_gets_a_password(tmp_path: Path, args: str, has_password: bool) -> None:
+    async def test(server: FakeApiServer) -> None:
+        node = server.lists["nodes"]["items"][0]
+        node["metadata"]["name"] = "first"
+        addresses = {"InternalIP": "10.0.0.7", "ExternalIP": "2001:db8::7"}
+        node["status"]["addresses"] = [{"type": kind, "address": address} for kind, address in addresses.items()]
+        settings, _ = await start(server, tmp_path, *args.split())
+        assert settings.config.has_password is has_password
+
+    in_cluster(test)
+
+
 def test_marks_of_an_uninstalled_weavenet_do_not_count(tmp_path: Path) -> None:
     async def test(server: FakeApiServer) -> None:
         server.lists["nodes"]["items"][0]["status"]["conditions"] = [{"reason": "WeaveIsUp"}]
