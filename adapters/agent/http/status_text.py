@@ -215,6 +215,8 @@ def _router(status: Status) -> Block:
     links = [link.established for peer in mesh.peers for link in peer.links]
     sums = [(sum(links), "established"), (len(links) - sum(links), "pending")]
     with_links = ", ".join(f"{count} {state}" for count, state in sums if count)
+    encrypted = config.trusted_before_password if config.has_password else ()
+    trusted = (subnet + " (encrypted: listed before the password)" * (subnet in encrypted) for subnet in config.trusted)
     return (
         ("Service", "router"),
         ("Protocol", f"weavenet {PROTOCOL_MIN}..{PROTOCOL_MAX}"),
@@ -224,7 +226,7 @@ def _router(status: Status) -> Block:
         ("Targets", str(len(mesh.targets))),
         ("Connections", f"{len(mesh.connections)}{f' ({detail})' if detail else ''}"),
         ("Peers", f"{len(mesh.peers)}{f' (with {with_links} connections)' if with_links else ''}"),
-        ("TrustedSubnets", ", ".join(config.trusted) or "none"),
+        ("TrustedSubnets", ", ".join(trusted) or "none"),
     )
 
 

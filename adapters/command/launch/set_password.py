@@ -23,6 +23,7 @@ from adapters.shared.options.settings import launch_arguments
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
 from adapters.shared.upgrade_check import Successor
+from core.private_addresses import is_private_subnet
 from core.version import VERSION
 
 BOTH = f"{VARIABLE} and {OLD_VARIABLE}"
@@ -58,8 +59,8 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False, invita
             "a locked network needs a password on every host; to turn encryption off, run 'weave unlock' first"
         )
     check_hole_punching(settings.config, has_password=bool(password))
-    if password and not before.has_password and settings.config.trusted:
-        text = f"traffic to hosts in {', '.join(settings.config.trusted)} stays unencrypted"
+    if password and not before.has_password and (private := list(filter(is_private_subnet, settings.config.trusted))):
+        text = f"traffic to hosts in {', '.join(private)} stays unencrypted"
         warn(f"{text}; to change that, run 'weave set --unset trusted-subnets' once all hosts have the password")
     saved, key = running_agent.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)

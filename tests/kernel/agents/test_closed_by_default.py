@@ -69,8 +69,10 @@ def test_lan_with_global_ipv6_and_a_trusted_campus_need_no_password() -> None:
         assert "password" not in world.launch("D", f"--trusted-subnets={WORLD}0/24", f"{WORLD}3")
         eventually(lambda: all("established" in world.connections(host) for host in "BD"))
         assert f"cut off from C ({WORLD}3)" in world.refusal("D", "weave", "set", "--unset", "trusted-subnets")
-        result = world.try_to("D", "weave", "set-password", "--password=only-for-this-test", "--old-password=none")
-        assert f"traffic to hosts in {WORLD}0/24 stays unencrypted" in result.stderr
+        for host in "CD":
+            world.run(host, "weave", "set-password", "--password=only-for-this-test", "--old-password=none")
+        eventually(lambda: "established encrypted" in world.connections("D"))
+        assert f"{WORLD}0/24 (encrypted: listed before the password)" in world.run("D", "weave", "status")
 
         # With a public IPv4 address, the link is a provider's segment.
         world.sh("A", f"ip address add {SERVER}/24 dev to-R")
