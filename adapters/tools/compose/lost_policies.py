@@ -14,11 +14,17 @@ from core.containers.workload_labels import NAMESPACE
 
 
 def lost_policies(
-    project: Project, leaving: Collection[str], policies: Mapping[str, int], situation: Situation
+    project: Project, leaving: Collection[str], policies: Mapping[str, int] | None, situation: Situation
 ) -> Iterator[Risk]:
     """Yield a risk if policies may select the `leaving` services, given how many local containers each selects."""
     containers = [it for name in leaving for it in project.containers_of(name, situation.containers)]
     namespaces = {container.labels.get(NAMESPACE) or project.name for container in containers}
+    advice = "First publish only the ports that may be reached without them."
+    if policies is None:
+        if names := listed(name for name, it in project.services.items() if name in leaving and it.ports):
+            text = f"without the agent, it is unknown whether policies close the published ports of {names}"
+            yield Risk(text, [advice, "If this host was not reset, run this as root, or start the agent."])
+        return
 
     def may_select(policy: str) -> bool:
         namespace, has_namespace, _ = policy.partition("/")
@@ -27,4 +33,4 @@ def lost_policies(
 
     if names := listed(filter(may_select, policies)):
         text = f"these policies would stop applying to {project.name}, so ports that they close would open: {names}"
-        yield Risk(text, ["First publish only the ports that may be reached without them."])
+        yield Risk(text, [advice])

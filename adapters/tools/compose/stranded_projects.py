@@ -2,7 +2,7 @@
 
 `weave reset` calls this, and the removal of the Debian package runs it with `python -m`. A script needs only Docker, so
 it still works after the package is gone. It keeps the host's part of the placement, so that Compose never starts the
-service of another host here, without its data.
+service of another host here, without its data. Like `--undo`, it needs `--force` if policies may have closed its ports.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 
@@ -19,11 +19,14 @@ from adapters.shared.atomic_file import atomic_write
 from adapters.shared.command_line import Failure, print_stderr, warn
 from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.tools.compose import host_directory
+from adapters.tools.compose.stored_policies import stored_policies
 from core.containers.description import Declaration
 
 PREVIEWED_MAX = 50
 """The projects that a preview names. It parses a YAML file for each, which takes milliseconds."""
 READABLE = 0o644
+UNKNOWN = "unknown"
+"""Stands for the policies if the journal cannot be read. Like a cluster-wide one, it may select any project."""
 SCRIPT = r"""
 set -eu
 fail() { echo "$project: $1" >&2; exit 1; }
@@ -32,8 +35,24 @@ if weave status >/dev/null 2>&1; then
 fi
 cd "$directory"
 settings=$(cat .env) || fail "the project is not placed in $PWD"
+
+refuse_lost_policies() {
+    namespaces=$(docker ps --all --filter "label=com.docker.compose.project=$project" \
+        --format '{{.Label "weave.namespace"}}')
+    lost=
+    for policy in $policies; do
+        case $policy in
+            */*) case " $project $(printf '%s ' $namespaces)" in *" ${policy%%/*} "*) ;; *) continue ;; esac ;;
+        esac
+        lost="$lost $policy"
+    done
+    [ -z "$lost" ] || fail "these policies no longer apply, so ports that they closed would open:$lost.
+First publish only the ports that may be reached without them. Then run: sh $0 --force"
+}
+
 case $settings in
     *weave.yaml?"$host_file"*)
+        [ "${1:-}" = --force ] || refuse_lost_policies
         # Drop the file that selects weavenet's driver from COMPOSE_FILE. The copy keeps the owner and mode of .env.
         file=$(realpath .env)
         cp -p "$file" "$file.weave-tmp"
@@ -128,10 +147,14 @@ def leave_scripts() -> None:
         "To restart this host's services on Docker's own networks, with their data but without the other hosts, run:"
     )
     owners = {network: project for project in projects for network in _declaration_of(project).networks}
+    policies = stored_policies()
     for project in projects:
         path, directory = _script_file(project), _directory_of(project)
         try:
-            atomic_write(path, _script(project, directory, owners).encode(errors="surrogateescape"), READABLE)
+            # After a reset, only its script knows the policies.
+            if policies is not None or not path.is_file():
+                script = _script(project, directory, owners, [UNKNOWN] if policies is None else policies)
+                atomic_write(path, script.encode(errors="surrogateescape"), READABLE)
         except OSError as error:
             advice = "see 'Remove a placement without weavenet' in the manual"
             warn(f"cannot write {path}: {error.strerror}; for {project}, {advice}")
@@ -143,7 +166,7 @@ def leave_scripts() -> None:
     )
 
 
-def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> str:
+def _script(project: str, directory: str, network_owners: Mapping[str, str], policies: Sequence[str]) -> str:
     variables = {
         "project": project,
         "directory": directory or ".",
@@ -151,6 +174,7 @@ def _script(project: str, directory: str, network_owners: Mapping[str, str]) -> 
         "driver": NAMED_DRIVER,
         "external_networks": " ".join(_external_networks_of(project, directory)),
         "network_owners": " ".join(f"{network}={owner}" for network, owner in network_owners.items()),
+        "policies": " ".join(policies),
     }
     assignments = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
     return f"#!/bin/sh\n# Restarts this host's services of a project on Docker's own networks.\n{assignments}{SCRIPT}"

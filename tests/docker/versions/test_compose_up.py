@@ -135,7 +135,8 @@ def test_a_conversion_survives_errors_and_a_kill_and_is_undone_without_the_agent
     assert a(f"weave compose-up >&2; {check}") == "orders\nweavenet"
     a.write("policy.yaml", POLICY)
     assert "would open: solo/closed" in a.refusal("weave policy apply policy.yaml; weave compose-up --undo")
-    a("weave policy rm solo/closed")
+    assert "would open: solo/closed" in a.refusal("weave stop >&2; weave compose-up --undo")
+    a("weave launch --resume; weave policy rm solo/closed")
     try:
         assert a(f"weave stop >&2; weave compose-up --undo >&2; {check}") == "orders\nbridge"
     finally:

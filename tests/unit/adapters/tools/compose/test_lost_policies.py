@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
+from adapters.tools.compose import agent
 from adapters.tools.compose.plan import Request, plan_undo
+from tests.unit.adapters.tools.compose.journals import write_journal
 from tests.unit.adapters.tools.compose.situations import CONVERTED, after, container, shop, situation
 
 
@@ -24,6 +28,27 @@ def test_undo_needs_force_if_a_policy_would_stop_applying(policies: dict, namesp
     placed = situation(**CONVERTED, **after("a"), containers=[db])
     risks = plan_undo(shop(), placed, Request(), policies).risks
     assert [risk.text.rpartition(": ")[2] for risk in risks] == [named] * bool(named)
+
+
+@pytest.mark.parametrize(
+    ("stored", "ports", "is_refused"),
+    [
+        (["shop/db"], [], True),
+        (["/everywhere"], [], True),
+        (["blog/db"], [{"published": "5432", "target": 5432}], False),
+        (None, [{"published": "5432", "target": 5432}], True),
+        (None, [], False),
+    ],
+)
+def test_undo_without_an_agent_reads_the_journal_or_else_assumes_a_policy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stored: list[str] | None, ports: list[dict], is_refused: bool
+) -> None:
+    for name in ("WEAVE_DATA_DIR", "WEAVE_RUNTIME_DIR"):
+        monkeypatch.setenv(name, str(tmp_path))
+    if stored is not None:
+        write_journal(tmp_path, *stored)
+    placed = situation(**CONVERTED, **after("a"), containers=[container("db")])
+    assert bool(plan_undo(shop(db={"ports": ports}), placed, Request(), agent.policies()).risks) is is_refused
 
 
 def test_a_host_without_containers_of_the_project_loses_no_protection() -> None:

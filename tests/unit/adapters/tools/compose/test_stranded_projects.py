@@ -15,6 +15,7 @@ from adapters.tools.compose import files, host_directory, stranded_projects
 from adapters.tools.compose.config import to_yaml
 from adapters.tools.compose.stored import APPLIED_KEY, Applied, applied_fields
 from core.containers.description import Declaration
+from tests.unit.adapters.tools.compose.journals import write_journal
 
 DOCKER = """echo "$*" >>"$(dirname "$0")/calls"
 case $* in
@@ -23,6 +24,7 @@ case $* in
         {"proxy": {"name": "80", "external": true}, "unused": {"name": "81", "external": true}}}' ;;
     "network ls"*=shop*) echo shop_default ;;
     *"config --services") printf 'db\\nweb\\n' ;;
+    ps*weave.namespace*) echo prod ;;
     ps*) cat "$(dirname "$0")/running" 2>/dev/null || : ;;
     *Driver*shop_default) echo weavenet ;;
     "network inspect 80") exit 1 ;;
@@ -33,6 +35,9 @@ esac"""
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     for module in (files, host_directory):
         monkeypatch.setattr(module, "HOST_DIRECTORY", tmp_path)
+    for name in ("WEAVE_DATA_DIR", "WEAVE_RUNTIME_DIR"):
+        monkeypatch.setenv(name, str(tmp_path))
+    write_journal(tmp_path)
     directory = tmp_path / "anna's shop"
     directory.mkdir()
     applied = Applied("home", {"db": ["home"]}, {}, {}, str(directory))
@@ -50,9 +55,9 @@ def install_programs(directory: Path, *, is_agent_running: bool) -> None:
         (directory / name).chmod(0o755)
 
 
-def run_script(directory: Path, *, is_agent_running: bool) -> int:
+def run_script(directory: Path, *args: str, is_agent_running: bool) -> int:
     install_programs(directory, is_agent_running=is_agent_running)
-    return subprocess.run(("sh", directory / "shop.sh"), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
+    return subprocess.run(("sh", directory / "shop.sh", *args), env={"PATH": f"{directory}:/usr/bin:/bin"}).returncode
 
 
 def changes(directory: Path) -> list[str]:
@@ -127,6 +132,33 @@ def test_an_outdated_script_changes_nothing(project: Path, tmp_path: Path, is_ag
     assert run_script(tmp_path, is_agent_running=is_agent_running) == 1
     assert (project / ".env").read_text() == before
     assert not (tmp_path / "calls").exists()
+
+
+@pytest.mark.parametrize("policy", ["shop/db", "prod/db", "/everywhere", None])
+def test_the_script_needs_force_if_a_policy_may_have_closed_ports(
+    project: Path, tmp_path: Path, capfd: pytest.CaptureFixture[str], policy: str | None
+) -> None:
+    if policy is None:
+        (tmp_path / "journal.db").unlink()
+    else:
+        write_journal(tmp_path, policy, "blog/db")
+    stranded_projects.leave_scripts()
+    before = (project / ".env").read_text()
+    assert run_script(tmp_path, is_agent_running=False) == 1
+    assert f"would open: {(policy or 'unknown').lstrip('/')}." in capfd.readouterr().err
+    assert (changes(tmp_path), (project / ".env").read_text()) == ([], before)
+    assert run_script(tmp_path, "--force", is_agent_running=False) == 0
+
+
+@pytest.mark.parametrize(("removed", "status"), [("shop/db", 0), ("", 1)])
+def test_removing_the_package_keeps_what_the_reset_knew(
+    project: Path, tmp_path: Path, removed: str, status: int
+) -> None:
+    write_journal(tmp_path, "shop/db", "shop/", "blog/db", removed=removed)
+    stranded_projects.leave_scripts()
+    (tmp_path / "journal.db").unlink()
+    stranded_projects.leave_scripts()
+    assert run_script(tmp_path, is_agent_running=False) == status
 
 
 def test_a_script_that_cannot_be_written_does_not_stop_the_reset(
