@@ -19,6 +19,8 @@ def lost_policies(
     """Yield a risk if policies may select the `leaving` services, given how many local containers each selects."""
     containers = [it for name in leaving for it in project.containers_of(name, situation.containers)]
     namespaces = {container.labels.get(NAMESPACE) or project.name for container in containers}
+    if not all(project.containers_of(name, situation.containers) for name in leaving):
+        namespaces.add(project.name)
     advice = "First publish only the ports that may be reached without them."
     if policies is None:
         if names := listed(name for name, it in project.services.items() if name in leaving and it.ports):
@@ -29,7 +31,7 @@ def lost_policies(
     def may_select(policy: str) -> bool:
         namespace, has_namespace, _ = policy.partition("/")
         # The count omits stopped containers, but is all that shows the scope of a cluster-wide policy.
-        return namespace in namespaces if has_namespace else bool(containers and policies[policy])
+        return namespace in namespaces if has_namespace else bool(leaving and policies[policy])
 
     if names := listed(filter(may_select, policies)):
         text = f"these policies would stop applying to {project.name}, so ports that they close would open: {names}"

@@ -23,9 +23,10 @@ from tests.unit.adapters.tools.compose.situations import CONVERTED, after, conta
     ],
 )
 def test_undo_needs_force_if_a_policy_would_stop_applying(policies: dict, namespace: str, named: str) -> None:
-    db = container("db")
-    db = db._replace(labels={**db.labels, "weave.namespace": namespace})
-    placed = situation(**CONVERTED, **after("a"), containers=[db])
+    containers = [
+        it._replace(labels={**it.labels, "weave.namespace": namespace}) for it in map(container, ("db", "web"))
+    ]
+    placed = situation(**CONVERTED, **after("a"), containers=containers)
     risks = plan_undo(shop(), placed, Request(), policies).risks
     assert [risk.text.rpartition(": ")[2] for risk in risks] == [named] * bool(named)
 
@@ -51,6 +52,13 @@ def test_undo_without_an_agent_reads_the_journal_or_else_assumes_a_policy(
     assert bool(plan_undo(shop(db={"ports": ports}), placed, Request(), agent.policies()).risks) is is_refused
 
 
-def test_a_host_without_containers_of_the_project_loses_no_protection() -> None:
-    placed = situation(**CONVERTED, **after("a"))
-    assert not plan_undo(shop(), placed, Request(), {"shop/db": 0, "everywhere": 3}).risks
+@pytest.mark.parametrize("policies", [{"shop/db": 0}, None])
+def test_services_that_undo_starts_count_too(policies: dict | None) -> None:
+    project = shop(db={"ports": [{"published": "5432", "target": 5432}]})
+    assert plan_undo(project, situation(**after("a")), Request(), policies).risks
+
+
+def test_a_host_without_services_of_the_project_loses_no_protection() -> None:
+    placed = situation(**CONVERTED, **after("a= b"))
+    risks = plan_undo(shop(), placed, Request(), {"shop/db": 0, "everywhere": 3}).risks
+    assert not [risk for risk in risks if "policies" in risk.text]
