@@ -114,6 +114,7 @@ def reset(args: list[str]) -> int:
     from adapters.command import reset_preview, tool_hooks
     from adapters.command.docker_release import release_networks
     from adapters.command.launch import container, running_agent, systemd
+    from adapters.command.reset_open_ports import open_ports_refusal
     from adapters.command.reset_warnings import reset_warnings
     from adapters.shared.options.docker_plugin import PluginOptions
 
@@ -133,9 +134,12 @@ def reset(args: list[str]) -> int:
             f"{text}Re-launch weave before reset or use --force to override. That disconnects this host's containers "
             "and deletes its state, without telling the other hosts."
         )
+    refusal = "" if pid is None or is_forced else open_ports_refusal(settings)
     if parsed.has("--dry-run"):
-        reset_preview.show_dry_run(settings, is_running=pid is not None, is_forced=is_forced)
+        reset_preview.show_dry_run(settings, is_running=pid is not None, is_forced=is_forced, refusal=refusal)
         return 0
+    if refusal:
+        raise Failure(f"weave reset: nothing was changed, because {refusal}")
     is_previewed = is_terminal() and reset_preview.show_before_change(settings, is_running=pid is not None)
     _remind_of_shells()
     warnings = "" if pid is None or is_previewed else reset_warnings()

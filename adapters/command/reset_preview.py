@@ -14,12 +14,14 @@ WITHOUT_AGENT = "No agent is running, so the containers, exports and connections
 ALWAYS = "  Deleted: this host's weavenet interfaces, firewall rules, journal and saved configuration\n"
 
 
-def show_dry_run(settings: Settings, *, is_running: bool, is_forced: bool) -> None:
+def show_dry_run(settings: Settings, *, is_running: bool, is_forced: bool, refusal: str) -> None:
     """Print the preview for `--dry-run`. Raises: Failure."""
     if is_running:
         previews.show_dry_run(ROUTE, is_forced=is_forced, local_part=_local_part(settings))
     else:
         show(WITHOUT_AGENT + _local_part(settings))
+    if refusal:
+        show(f"The command would be refused, because {refusal}\n")
     show(previews.DRY_RUN_DONE)
 
 

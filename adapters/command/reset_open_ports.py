@@ -1,0 +1,50 @@
+"""Finds the published ports that `weave reset` would open, because it removes the policies from running containers.
+
+Containers that are only on the plugin's networks do not count: the reset disconnects them, which closes their ports.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+from adapters.command.common import control_socket
+from adapters.command.docker_queries import TIMEOUT_S, containers_by_network, is_stopped, send_request
+from adapters.shared.agent_client import AgentError, query
+from adapters.shared.docker.client import DockerError
+from adapters.shared.docker.networks import DRIVERS
+from adapters.shared.options.settings import Settings
+from core.containers.workload_labels import policy_namespace
+from core.wording.lists import abridged_set
+
+
+def open_ports_refusal(settings: Settings) -> str:
+    """Return why the reset must wait; empty if it opens no port."""
+    try:
+        names = "" if settings.proxy is None else abridged_set(_protected_containers(settings.proxy.docker))
+    except (AgentError, DockerError, ValueError):
+        # The reset cannot leave the network without the agent, and containers stop with their daemon.
+        return ""
+    if not names:
+        return ""
+    return (
+        f"policies would stop applying to these containers, so published ports that they close would open: {names}. "
+        "Stop them with 'docker stop', and after the reset start those that need no policy"
+    )
+
+
+def _protected_containers(daemon: str) -> Iterator[str]:
+    """Yield the names of those that a policy may select. Raises: AgentError, DockerError, ValueError."""
+    policies = json.loads(query(control_socket(), "/policies?format=json", timeout_s=TIMEOUT_S))
+    # A cluster-wide policy has no namespace.
+    namespaces = {policy["Name"].rpartition("/")[0] for policy in policies if policy["Containers"]}
+    if not namespaces or is_stopped(daemon):
+        return
+    ours = containers_by_network(daemon, DRIVERS)
+    attached = set(query(control_socket(), "/ps", timeout_s=TIMEOUT_S).split()).union(*ours.values())
+    for item in send_request(daemon, "GET", "/containers/json", limit_s=TIMEOUT_S):
+        is_selected = item["Id"] in attached and namespaces & {"", policy_namespace(item["Labels"] or {})}
+        keeps_network = item["NetworkSettings"]["Networks"].keys() - ours.keys()
+        if is_selected and keeps_network and any(port.get("PublicPort") for port in item["Ports"] or ()):
+            # Link aliases contain a second slash.
+            yield from (name[1:] for name in item["Names"] if name.count("/") == 1)
