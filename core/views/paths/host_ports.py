@@ -192,7 +192,8 @@ class HostPorts:
         clients = self._underlay_sources(destination) if is_external else []
         # NAT never changes the address family.
         endpoints = [it for it in service.endpoints if is_v4(it.address) == is_v4(destination)]
-        return _of_endpoints([self.to_endpoint(service, host, it, clients) for it in endpoints[:ENDPOINTS_MAX]])
+        verdicts = [self.to_endpoint(service, host, it, clients) for it in endpoints[:ENDPOINTS_MAX]]
+        return _of_endpoints(verdicts) + _unchecked(len(endpoints))
 
     def to_endpoint(
         self, service: ServiceStatus, host: PeerName, endpoint: EndpointStatus, external: Sequence[Address]
@@ -227,7 +228,7 @@ class HostPorts:
                 if is_allowed:
                     verdict += self._interfaces.egress_through_host(self.sender, *flow)
             verdicts.append(verdict)
-        return _of_endpoints(verdicts) if verdicts else scope
+        return _of_endpoints(verdicts) + _unchecked(len(ends)) if verdicts else scope
 
     def _service_at(self, host: PeerName, destination: Address) -> ServiceStatus | None:
         services = (it for it in self._snapshot.reported.services if f"{it.port}/{it.protocol}" == self._port.text)
@@ -269,6 +270,13 @@ def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:
         return best
     partly = f"but connections to {len(denied)} of its {len(verdicts)} endpoints are denied:"
     return best + note(partly, *denied[0].lines)
+
+
+def _unchecked(endpoints: int) -> Verdict:
+    """Return a note if a service has more endpoints than are evaluated."""
+    if endpoints <= ENDPOINTS_MAX:
+        return Verdict()
+    return note(f"not checked: {endpoints - ENDPOINTS_MAX} of its {endpoints} endpoints")
 
 
 def _of_family(addresses: Sequence[Address], example: Address) -> list[Address]:
