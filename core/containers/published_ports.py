@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -39,6 +39,11 @@ def published_texts(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]
     """Return the first valid bindings, given the host's address, the host's port and `80/tcp` for each."""
     ports = sorted(published_ports(map(" ".join, bindings)), key=lambda port: (port.host_port, port))[:PUBLISHED_MAX]
     return tuple(f"{address_text(it.address)} {it.host_port} {it.port}/{it.protocol}" for it in ports)
+
+
+def may_omit(texts: Sequence[str], host_port: int = PORT_MAX) -> bool:
+    """Return whether a result of `published_texts` may lack a binding of a host's port; by default, of any port."""
+    return len(texts) >= PUBLISHED_MAX and all(last.host_port <= host_port for last in published_ports(texts[-1:]))
 
 
 def udp_ranges(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:

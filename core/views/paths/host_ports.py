@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from core.attach.exposure import is_in_named_network, service_addresses
-from core.containers.published_ports import PublishedPort, is_loopback, published_ports
+from core.containers.published_ports import PUBLISHED_MAX, PublishedPort, is_loopback, may_omit, published_ports
 from core.facts.index import FactIndex
 from core.kernel.plan import EXPOSED
 from core.mesh.transports.underlay_and_mtu import addresses_of
@@ -95,7 +95,7 @@ class HostPorts:
             return self._enter_export(service, host, destination)
         published = self._published_at(host, destination)
         if published is None:
-            return None
+            return None if service else self._beyond_known_bindings(host)
         if self.sender == host and self._source.is_container:
             return self._enter_from_bridge(*published)
         return self._enter_published(*published, self._clients_of_published(host, destination))
@@ -108,7 +108,8 @@ class HostPorts:
             return self._through_own_service(service, client)
         published = self._published_at(self.sender, destination)
         if published is None:
-            return self._interfaces.egress_to_own_host(self._source, destination, self._port)
+            egress = self._interfaces.egress_to_own_host(self._source, destination, self._port)
+            return egress + (self._beyond_known_bindings(self.sender) or Verdict())
         target, binding = published
         cidr = target.cidr_on(_publishing_network(target))
         translated = cidr.address if cidr else USUAL_BRIDGE_ADDRESS
@@ -124,9 +125,27 @@ class HostPorts:
             is_same_family = is_v4(binding.address) == is_v4(client)
             if self._port.number in (binding.port, binding.host_port) and is_reachable and is_same_family:
                 return self._enter_published(target, binding, [PROXY_ADDRESS if is_local else client])
+        # Policies see any other client by the same address, whether or not the port is published.
+        if is_local and target.record and may_omit(target.record.published) and self._is_selected(target):
+            return Verdict(Outcome.UNKNOWN, (unknown_bindings(target),))
         return None
 
     # Published ports.
+
+    def _beyond_known_bindings(self, host: PeerName) -> Verdict | None:
+        """Return a doubt if a container with an ingress policy may publish the port in a binding that no fact has."""
+        if not self._port.text.startswith(f"{self._port.number}/"):
+            # A range of ports stands for the host's own programs.
+            return None
+        for container in self._index.containers.get(host, ()):
+            bindings = container.record.published if container.record else ()
+            if may_omit(bindings, self._port.number) and self._is_selected(container):
+                return Verdict(Outcome.UNKNOWN, (unknown_bindings(container),))
+        return None
+
+    def _is_selected(self, container: KnownContainer) -> bool:
+        workload = container.workload(self._policy.tables)
+        return workload is not None and bool(self._policy.tables.selecting(workload, is_into=True))
 
     def _clients_of_published(self, host: PeerName, destination: Address) -> list[Address]:
         if is_loopback(destination) or destination in self._overlay_addresses(host):
@@ -260,6 +279,14 @@ class HostPorts:
 
     def _port_numbered(self, number: int) -> Port:
         return self._port._replace(number=number)
+
+
+def unknown_bindings(container: KnownContainer) -> str:
+    """Explain that a port may be one of the published ports that a container's description omits."""
+    return (
+        f"only the first {PUBLISHED_MAX} port bindings of {container.name} are known; if 'docker port' on its host "
+        "lists this port, its ingress policies decide, for the container's own port"
+    )
 
 
 def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:

@@ -9,6 +9,7 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.containers.description import Endpoint
+from core.containers.published_ports import published_texts
 from core.events import AttachRequested, PolicyExplain, PolicySet, ServiceSet
 from core.facts.keys import home_key, underlay_key
 from core.facts.types import HomeRecord, UnderlayRecord, put
@@ -121,6 +122,41 @@ def test_verdict_depends_on_the_host_of_the_source(
 ) -> None:
     text = two_hosts.vps.command(PolicyExplain(source, target, port))
     assert (text.partition(":")[0], detail in text) == (verdict, True), text
+
+
+def host_with_many_bindings(document: str) -> DockerHost:
+    """`db` publishes 8001 to 8020 in both families, and so has 40 bindings. `pod` is only on the overlay."""
+    host = host_with(document)
+    bindings = [(address, str(8000 + port), f"{port}/tcp") for port in range(1, 21) for address in ("0.0.0.0", "::")]
+    bridge = Endpoint("bridge", "e3", "172.17.0.3/16", has_gateway=True, is_bridge=True)
+    host.describe("db", endpoints=(bridge,), published=published_texts(bindings))
+    return host
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "port", "outcome", "is_noted"),
+    [
+        (API, HOST, "8016", "denied", False),
+        (API, HOST, "8020", "unknown", True),
+        (API, HOST, "22", "allowed", False),
+        ("pod", HOST, "8020", "unknown", True),
+        ("127.0.0.1", "db", "20", "unknown", True),
+        (API, "db", "8020", "denied", True),
+        ("pod", "db", "8020", "denied", False),
+    ],
+)
+def test_port_beyond_the_described_bindings_is_not_taken_for_unpublished(
+    source: str, target: str, port: str, outcome: str, is_noted: bool
+) -> None:
+    host = host_with_many_bindings(policy("closed", {"podSelector": {}}))
+    text = host.command(PolicyExplain(source, target, port))
+    assert (text.partition(":")[0], "only the first 32 port bindings of name-db" in text) == (outcome, is_noted), text
+
+
+def test_undescribed_bindings_do_not_matter_without_a_policy_for_their_container() -> None:
+    host = host_with_many_bindings(policy("other", {"podSelector": {"matchLabels": {"app": "other"}}}))
+    for source in (API, "pod"):
+        assert host.command(PolicyExplain(source, HOST, "8020")).startswith("allowed")
 
 
 def test_two_hosts_that_publish_one_port_each_lead_to_their_own_container() -> None:
