@@ -27,7 +27,7 @@ from core.services.blocking_policies import HIDDEN_CLIENTS
 from core.services.registry import IMPORT, targets_of
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
-from core.types import Address, PeerName, address_of, address_text, is_v4
+from core.types import Address, PeerName, Subnet, address_of, address_text, is_v4
 from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer
 from core.views.paths.verdict import Outcome, Verdict, note
@@ -51,6 +51,12 @@ class HostIndex:
         self.containers: dict[PeerName, list[KnownContainer]] = {}
         for container in containers:
             self.containers.setdefault(container.peer, []).append(container)
+
+    def subnet_with(self, address: Address) -> Subnet | None:
+        """Return a subnet in use on the overlay that contains an address. O(containers)."""
+        cidrs = (cidr for containers in self.containers.values() for it in containers for cidr in it.interfaces)
+        # As in `core.attach.subnet_isolation`, 0.0.0.0/0 does not count.
+        return next((cidr.subnet for cidr in cidrs if cidr.prefix and address in cidr.subnet), None)
 
 
 class HostPorts:
@@ -212,7 +218,25 @@ class HostPorts:
         # NAT never changes the address family.
         endpoints = [it for it in service.endpoints if is_v4(it.address) == is_v4(destination)]
         verdicts = [self.to_endpoint(service, host, it, clients) for it in endpoints[:ENDPOINTS_MAX]]
-        return _of_endpoints(verdicts) + _unchecked(len(endpoints))
+        verdict = _of_endpoints(verdicts) + _unchecked(len(endpoints))
+        return self._address_clash(service, host, clients[0]) + verdict if clients and not self.sender else verdict
+
+    def _address_clash(self, service: ServiceStatus, host: PeerName, client: Address) -> Verdict:
+        """Return the verdict on an outside client whose address may lie in a subnet that the overlay uses."""
+        address, name = address_text(client), PeerLabels(self._context).of(host)
+        advice = "move the overlay to a range that your sites do not use"
+        is_routed_to_overlay = masqueraded_as(self._context.facts, host, client) is not None
+        if service.keeps_client_address and (subnet := self._index.subnet_with(client)):
+            cause = (
+                f"{address} lies in {subnet}, which the overlay uses; {service.name} keeps the client's address, so it "
+                "drops an outside client that could pass for a container"
+            )
+            condition = f" if {name} has a more specific route to that client" if is_routed_to_overlay else ""
+            return Verdict(Outcome.DROPPED, (cause, f"{advice}, or export it again with --masquerade{condition}"))
+        if is_routed_to_overlay:
+            cause = f"{name} routes the subnet of {address} to the overlay, so replies need a more specific route"
+            return Verdict(Outcome.UNKNOWN, (cause, f"on {name}, see 'ip route get {address}'; or {advice}"))
+        return Verdict()
 
     def to_endpoint(
         self, service: ServiceStatus, host: PeerName, endpoint: EndpointStatus, external: Sequence[Address]

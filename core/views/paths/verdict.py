@@ -18,6 +18,8 @@ class Outcome(StrEnum):
     """No policy denies it, but Docker has given the source no route to the destination."""
     NOT_EXPOSED = "not exposed"
     """The destination is a host that has its address only for services, and none of them has this port."""
+    DROPPED = "dropped"
+    """An export would keep the address of an outside client, which then could pass for a container."""
     DENIED = "denied"
 
     @property
