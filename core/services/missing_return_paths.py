@@ -23,9 +23,9 @@ class MissingReturnPaths:
         self._failures = failures
         self._labels = PeerLabels(context)
 
-    def hosts(self, endpoint: EndpointRecord, exporting: Sequence[PeerName]) -> list[PeerName]:
+    def hosts(self, endpoint: EndpointRecord, exporting: Sequence[PeerName]) -> tuple[PeerName, ...]:
         """Return those of some exporting hosts through which an endpoint has no return path."""
-        return [host for host in exporting if not has_return_path(self._context.facts, endpoint, host)]
+        return tuple(host for host in exporting if not has_return_path(self._context.facts, endpoint, host))
 
     def text(
         self, service: ServiceRecord, peer: PeerName, endpoint: EndpointRecord, missing: Sequence[PeerName]

@@ -20,6 +20,7 @@ MOVE = "weave service export game 27015/udp --to 10.32.0.7:80 --masquerade"
 
 def without_cat(service: ServiceRecord, *endpoints: tuple[PeerName, str]) -> Hosts:
     hosts = Hosts()
+    hosts.expose(ANN, "10.32.0.1/24")
     hosts.publish(ANN, put(service_key(service.name), service))
     for peer, text in endpoints:
         target, address = service.targets[0], address_of(text)

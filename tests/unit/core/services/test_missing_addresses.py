@@ -33,7 +33,29 @@ def test_host_is_named_unless_one_of_its_addresses_lies_in_the_subnet(own: str, 
     host.send_request(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (own,), False))
     [service] = host.services()
     assert [note.partition(",")[0] for note in service.caveats] == ["me has no address in 10.2.0.0/16"] * is_noted
-    assert (service.problem, len(host.listeners()[0].targets)) == ("", 2)
+    assert (service.answering, "no serving host has an address" in service.problem) == (2 * (not is_noted), is_noted)
+    assert len(host.listeners()[0].targets) == 2, "a route of the administrator may still lead there"
+
+
+def test_one_endpoint_without_an_address_is_a_problem_beside_healthy_ones() -> None:
+    [service] = exporting_host("10.32.0.7/24", "10.2.1.5/16").services()
+    problem = "no serving host has an address in 10.2.0.0/16"
+    assert [endpoint.problem for endpoint in service.endpoints] == [problem, ""]
+    assert service.problem == f"10.2.1.5 gets a share of the connections, but {problem}"
+
+
+def test_endpoint_stays_healthy_while_one_serving_host_has_an_address() -> None:
+    target, address = "10.2.1.5:80", address_of("10.2.1.5")
+    hosts = Hosts()
+    hosts.publish(
+        ANN, put(service_key("site"), ServiceRecord("site", 1, "export", "tcp", 80, (), (target,), (), "tcp", 7))
+    )
+    hosts.publish(
+        BOB, put(endpoint_key("site", target, address, 80), EndpointRecord("site", target, address, 24, 80, 8))
+    )
+    hosts.expose(BOB, "10.2.1.1/24")
+    [service] = hosts.past().services()
+    assert (service.problem, service.answering, len(service.caveats)) == ("", 1, 1)
 
 
 def test_number_of_notes_is_limited() -> None:

@@ -34,6 +34,7 @@ from core.facts.types import (
 )
 from core.ipam.address_range import universe_of
 from core.ipam.ring.ring_membership import ring_id_of
+from core.kernel.plan import EXPOSED
 from core.types import PeerName, address_of
 from core.views.past_status import Past
 from core.views.topology_map.build_snapshot import draw
@@ -81,6 +82,9 @@ class Hosts:
         key = name_key(name, container, address_of(address))
         self.publish(peer, put(attachment_key(container, "ethwe"), record))
         self.publish(peer, put(key, NameRecord(container, name, address_of(address), -1, reason_of("attach"), 8)))
+
+    def expose(self, peer: PeerName, cidr: str) -> None:
+        self.publish(peer, put(attachment_key(*EXPOSED), AttachmentRecord("", (cidr,), "", True, "expose", 7)))
 
     def run(self, peer: PeerName, name: str, *interfaces: str, state: str = "ready", has_volume: bool = False) -> None:
         """Publish a container `PROJECT-SERVICE-N`. An interface is `ADDRESS`, or `ADDRESS NETWORK`."""

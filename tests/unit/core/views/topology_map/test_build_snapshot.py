@@ -64,6 +64,7 @@ def test_containers_of_all_hosts_are_shown_with_null_for_unknown_link_state(host
 
 
 def test_service_is_shown_with_its_hosts_and_endpoints(hosts: Hosts) -> None:
+    hosts.expose(BOB, "10.32.0.1/24")
     hosts.serve(1, "db:80")
     web = hosts.snapshot()["services"]["web"]
     assert web["hosts"] == (BOB,)
