@@ -81,7 +81,7 @@ class Caveats:
         check starts on the host, where Docker's DNAT applies and firewalls accept it.
         """
         for target in targets_of(service.targets):
-            if hosts := self._serving(service, self._hosts_at(target)):
+            if hosts := self._serving(service, self.hosts_at(target)):
                 rule = (
                     f"ufw allow in on {self._context.config.bridge} to any port {target.port} proto {service.protocol}"
                 )
@@ -111,7 +111,7 @@ class Caveats:
         """Return the names of those of some hosts that serve a service; empty if none does."""
         return self._labels.listed(peer for peer in peers if not service.hosts or peer in service.hosts)
 
-    def _hosts_at(self, target: Target) -> list[PeerName]:
+    def hosts_at(self, target: Target) -> list[PeerName]:
         """Return the hosts that have a target's address, or whose nickname is its hostname."""
         if target.address is not None:
             return self._hosts_with(target.address)
