@@ -122,6 +122,12 @@ class HostPorts:
         egress = self._interfaces.egress(self._source, translated, self._port_numbered(binding.port))
         return egress + self._enter_published(target, binding, [PROXY_ADDRESS])
 
+    def export_at(self, destination: Address) -> ServiceStatus | None:
+        """Return the export that gets the connections to an address of a host."""
+        host = self.host_with(destination)
+        service = self._service_at(host, destination) if host else None
+        return service if service and service.kind != IMPORT else None
+
     def published_by(self, target: KnownContainer, client: Address) -> Verdict | None:
         """Follow a connection to whichever host port publishes this port of a container; None if there is none."""
         is_local = is_loopback(client)

@@ -45,6 +45,7 @@ from core.policy.explain import Port
 from core.policy.model import Rule
 from core.policy.outside import overlay_ranges
 from core.policy.samples import port_ranges, rules_for
+from core.services.status import ServiceStatus
 from core.types import Address, Cidr, PeerName, Subnet, address_of, address_text, is_v4
 from core.views.containers import host_states, routed_states
 from core.views.paths.host_ports import NO_HOST, HostIndex, HostPorts
@@ -159,6 +160,12 @@ class Paths:
         # Subnet isolation drops what a host routes from an enclosing subnet, so the subnets must be equal.
         subnets = [subnet for subnet in target.subnets if is_v4(subnet.lo) == is_v4(source.addresses[0])]
         return [peer for peer in facts.peers() if any(subnet in subnets for subnet in open_subnets(facts, peer))]
+
+    def export_at(self, path: Path, port: Port) -> ServiceStatus | None:
+        """Return the export at the end of a path to a host. Raises: AmbiguousTarget."""
+        if path.target.is_container or not path.source.interfaces:
+            return None
+        return HostPorts(self.snapshot, self._index, path.source, port).export_at(path.addresses()[1])
 
     def workload(self, container: KnownContainer) -> Workload | None:
         """Return a container as policies see it."""

@@ -40,3 +40,14 @@ def test_outside_client_with_an_address_in_a_subnet_of_the_overlay(
 ) -> None:
     text = exporting_host(keeps_client_address=keeps_client_address).run_command(PolicyExplain(client, HOST, "80"))
     assert (text.partition(":")[0], detail in text) == (outcome, True), text
+
+
+def test_answer_has_the_problem_of_the_export() -> None:
+    host = exporting_host(keeps_client_address=False)
+    assert "service site" not in host.run_command(PolicyExplain("203.0.113.7", HOST, "80"))
+    host.healthy.clear()
+    host.run_checks()
+    assert "but the service site has a problem: no healthy" in host.run_command(
+        PolicyExplain("203.0.113.7", HOST, "80")
+    )
+    assert "service site" not in host.run_command(PolicyExplain("203.0.113.7", HOST, "81"))
