@@ -3,7 +3,7 @@
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, admittedBy, bytesPerSecond, called, containerTone, count, encryptionOf, headline, inOrder, isReady, lastContact, percent, readiness, serviceTone, since, transportOf } from "./format.mjs";
 import { linkKey } from "./model.mjs";
-import { isListed, otherPeers, scopeOf } from "./policy_text.mjs";
+import { isListed, otherPeers, scopeOf, stateOf } from "./policy_text.mjs";
 import { LOSSY, notesOf, optionsOf, pairName, relayTitle, relaysOfPair } from "./route_text.mjs";
 import { linkTo } from "./url_fragment.mjs";
 
@@ -428,7 +428,7 @@ export class Details {
     const { model } = this;
     const selects = isListed(item.selects) ? this.some(model.containersIn(item.selects)) : item.selects;
     return [
-      this.head("Policy", item.name, badge(item.problem ? "stricter than written" : "enforced", item.problem ? "bad" : "good")),
+      this.head("Policy", item.name, badge(...stateOf(item))),
       facts([
         ["Problem", item.problem],
         ["Kind", item.kind],

@@ -8,6 +8,14 @@ export const isListed = (field) => Array.isArray(field);
 // The containers that a policy selects, as `peer\tcontainer`.
 export const selectedBy = (policy) => (isListed(policy.selects) ? policy.selects : []);
 
+// The text and the tone of a policy's badge.
+export function stateOf(policy) {
+  if (policy.problem) return ["stricter than written", "bad"];
+  if (policy.uncovered.length) return ["does not cover all interfaces", "warn"];
+  if (!isListed(policy.selects)) return ["applied", "neutral"];
+  return policy.selects.length ? ["enforced", "good"] : ["selects no container", "warn"];
+}
+
 // The containers that the entries of one direction name, as `peer\tcontainer`.
 export const peersIn = (entries) => (isListed(entries) ? entries.flatMap((entry) => entry.containers) : []);
 

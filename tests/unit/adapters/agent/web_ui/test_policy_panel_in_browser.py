@@ -45,6 +45,7 @@ ROWS_SCRIPT = """
 Object.fromEntries([...document.querySelectorAll("#details dt")].map((title) =>
   [title.textContent, title.nextElementSibling.innerText.replace(/\\s+/g, " ").trim()]))
 """
+BADGE_SCRIPT = '((it) => `${it.className}: ${it.textContent}`)(document.querySelector("#details .badge"))'
 
 
 @dataclass(frozen=True)
@@ -119,6 +120,14 @@ def test_an_exposed_host_that_can_connect_is_listed(browser: Browser, is_alone: 
         assert column(browser, 3)[0].replace(",", "") == f"{peers} on all ports"
 
 
+@pytest.mark.parametrize(("name", "badge"), [("db", "good: enforced"), ("missing", "warn: selects no container")])
+def test_only_a_policy_that_selects_a_container_is_called_enforced(browser: Browser, name: str, badge: str) -> None:
+    shop = Shop()
+    shop.apply(protecting(name))
+    with showing(browser, shop, f"shop/{name}"):
+        assert browser.evaluate(BADGE_SCRIPT) == f"badge {badge}"
+
+
 def test_long_entries_fit_on_a_phone(browser: Browser) -> None:
     shop = Shop()
     for number in range(2, policy_access.NAMES_MAX + 3):
@@ -139,3 +148,4 @@ def test_lists_that_were_not_computed_are_not_called_open(browser: Browser, monk
     with showing(browser, shop, "shop/db"):
         rows = browser.evaluate(ROWS_SCRIPT)
         assert [rows[title] for title in ("Selects", *TITLES.values())] == ["too many to list"] * 3
+        assert browser.evaluate(BADGE_SCRIPT) == "badge neutral: applied"
