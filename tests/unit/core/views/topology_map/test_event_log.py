@@ -78,6 +78,26 @@ def test_crash_and_recovery_name_the_project_and_the_container() -> None:
     ]
 
 
+def test_project_whose_only_host_is_removed_has_not_recovered() -> None:
+    shop = MappedShop()
+    shop.remove(shop.web)
+    shop.declare(words="home=db vps=")
+    shop.disconnect()
+    down = shop.picture()
+    shop.remove_home()
+    assert [text for text in texts(down, shop.picture()) if text.startswith("shop ")] == [
+        "shop has no containers any more"
+    ]
+
+
+def test_project_that_is_stopped_while_it_is_down_has_not_recovered() -> None:
+    shop = MappedShop()
+    shop.stop(shop.db)
+    down = shop.picture()
+    shop.stop(shop.web)
+    assert [text for text in texts(down, shop.picture()) if text.startswith("shop ")] == ["shop is stopped"]
+
+
 def test_unnamed_container_is_not_reported_by_its_hash(hosts: Hosts) -> None:
     before = hosts.snapshot()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
