@@ -56,12 +56,14 @@ class Shop:
 
     def gossip(self, at: str) -> None:
         own = self.machines[at].declaration
-        self.records[PEERS[at]] = ProjectRecord("1", own.host, own.words, serial=own.serial)
+        self.records[PEERS[at]] = ProjectRecord("1", own.host, own.words, own.placement, serial=own.serial)
 
     def advice(self, at: str, words: str, *, is_forced: bool = False) -> str:
+        return next(line for line in self.summary(at, words, is_forced=is_forced) if line.startswith("  ")).strip()
+
+    def summary(self, at: str, words: str, *, is_forced: bool = False) -> list[str]:
         before = self._situation(at)
-        lines = summary(self.up(at, words, is_forced=is_forced), before, Request(words.split(), is_forced))
-        return next(line for line in lines if line.startswith("  ")).strip()
+        return list(summary(self.up(at, words, is_forced=is_forced), before, Request(words.split(), is_forced)))
 
     def follow(self) -> list[str]:
         return [placement_of(self.up(name)) for name in self.machines]
@@ -98,6 +100,20 @@ def test_after_any_history_a_placement_that_is_typed_on_one_host_reaches_all(see
     for at in "abc":
         assert notes_of(network.up(at, chance.choice(("", words)))) == ""
     assert [it.declaration for it in network.machines.values()] == declarations, "a repeated command changes nothing"
+
+
+def test_only_the_hosts_that_lack_a_placement_are_told_to_apply_it() -> None:
+    network = Shop()
+    assert network.summary("a", SECOND)[3].startswith("On b, c, run this")
+    assert network.summary("b", SECOND)[3].startswith("On c, run this")
+    network.machines["a"].is_connected = False
+    assert network.summary("c", SECOND)[3:] == []
+
+
+def test_a_host_that_has_applied_the_same_arguments_to_other_services_is_told_to_run_them_again() -> None:
+    network = Shop()
+    network.records[PEERS["b"]] = replace(network.records[PEERS["b"]], placement=("db a",))
+    assert network.summary("a", FIRST)[3].startswith("On b, run this")
 
 
 def test_a_followed_placement_is_named() -> None:
@@ -202,7 +218,7 @@ def test_the_advice_has_arguments_only_for_hosts_that_would_not_follow() -> None
     assert network.advice("a", SECOND) == "weave compose-up"
     assert network.advice("a", "a=db,web b=") == "weave compose-up a=db,web b=", "c is no longer named"
     network.machines["c"].is_connected = False
-    assert network.advice("a", FIRST) == f"weave compose-up {FIRST}"
+    assert network.advice("a", SECOND) == f"weave compose-up {SECOND}"
     network.machines["c"] = Machine("c", is_current=False)
     assert network.advice("a", THIRD) == f"weave compose-up {THIRD}"
     network.machines["c"].is_current = True

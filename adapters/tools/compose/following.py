@@ -10,7 +10,7 @@ from adapters.tools.compose import identity
 from adapters.tools.compose.project import listed
 from adapters.tools.compose.situation import Situation
 from adapters.tools.compose.stored import Placement
-from core.compose.newest_placement import Newer, Obstacle, PlacementOrder
+from core.compose.newest_placement import Newer, Obstacle, PlacementOrder, are_same
 from core.containers.description import Declaration
 from core.facts.compose_records import ProjectRecord
 
@@ -48,6 +48,17 @@ def order_of(published: Published, situation: Situation) -> PlacementOrder:
 def followers_of(published: Published, situation: Situation) -> list[str]:
     """Return the hosts on which a command without arguments finds this host's placement."""
     return [host.name for host in situation.hosts if host.is_connected and host.peer in published.followers]
+
+
+def hosts_with(own: Declaration, published: Published, situation: Situation) -> list[str]:
+    """Return the hosts that have applied the same arguments, with the same result, under their present nicknames."""
+    return [
+        host.name
+        for host in situation.hosts
+        if (record := published.records.get(host.peer))
+        and (record.host, record.placement) == (host.name, own.placement)
+        and are_same(record.words, own.words)
+    ]
 
 
 def outages(placement: Placement, situation: Situation) -> Iterator[str]:
