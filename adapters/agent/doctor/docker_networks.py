@@ -8,13 +8,14 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from adapters.shared.docker import gateway_bridge
 from adapters.shared.docker.api_version import exchange_with_docker
 from adapters.shared.docker.client import DockerError, checked
 from adapters.shared.docker.container import Json
-from adapters.shared.docker.networks import NAMED_DRIVER, RANGE_ADVICE
+from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.shared.docker.slow_requests import announced
 from adapters.shared.docker.tls import read_daemon_config, running_daemon
 from adapters.shared.options.docker_plugin import PluginOptions
@@ -29,8 +30,8 @@ ALLOW_HAIRPIN = (
 )
 
 
-def network_findings(plugin: PluginOptions | None, range_overlap: str) -> Iterator[Finding]:
-    """Yield the findings. `range_overlap` describes a route inside `--network-range`, if there is one."""
+def network_findings(plugin: PluginOptions | None, range_overlap: Finding | None) -> Iterator[Finding]:
+    """Yield the findings. `range_overlap` is about a route that overlaps `--network-range`, if there is one."""
     networks: Sequence[Json] = ()
     try:
         # Another check reports that root is needed.
@@ -45,7 +46,7 @@ def network_findings(plugin: PluginOptions | None, range_overlap: str) -> Iterat
     except (OSError, DockerError, ValueError) as error:
         yield Finding(WARNING, CHECK, f"cannot read Docker's networks or its configuration: {error}")
     if range_overlap:
-        yield Finding(WARNING if _uses_named_driver(networks) else INFO, "address range", range_overlap, RANGE_ADVICE)
+        yield range_overlap if _uses_named_driver(networks) else replace(range_overlap, verdict=INFO)
 
 
 def gateway_findings(

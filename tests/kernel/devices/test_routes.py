@@ -10,9 +10,12 @@ from contextlib import closing
 
 import pytest
 
+from adapters.agent.wiring.host import network_range_overlap
+from core.health.diagnostic import INFO, WARNING
 from datapath.devices.routes import UnderlayCache, read_underlay
 from datapath.netns import run_in
 from tests.support.marks import NEEDS_PRIVILEGES
+from tests.unit.core.playbook import config
 
 pytestmark = NEEDS_PRIVILEGES
 NETNS = f"wnm{os.getpid()}"
@@ -130,3 +133,24 @@ def test_deprecated_ipv6_address_is_known_and_stays_in_the_list(host: str) -> No
         ip("addr", "change", former, "dev", "eth0", "nodad", "preferred_lft", "0")
         assert former in run_in(f"/run/netns/{host}", lambda: underlay.read(["192.0.2.2"]))[0]
         assert underlay.deprecated == {former}
+
+
+@pytest.mark.parametrize(
+    ("routes", "verdict", "text"),
+    [
+        (("default", "0.0.0.0/1", "128.0.0.0/1", "8.0.0.0/6", "10.64.0.0/10"), None, ""),
+        (("10.0.0.0/8",), INFO, "lies within this host's route 10.0.0.0/8 dev tun0"),
+        (("10.0.0.0/8", "10.0.0.0/10"), WARNING, "lies within this host's route 10.0.0.0/10 dev tun0"),
+        (("10.0.0.0/8", "10.56.0.0/16"), WARNING, "contains this host's route 10.56.0.0/16 dev tun0"),
+    ],
+)
+def test_narrowest_route_that_overlaps_the_network_range_is_reported(
+    host: str, routes: tuple[str, ...], verdict: str | None, text: str
+) -> None:
+    link("tun0", 1400, "192.0.2.2/24")
+    ip("route", "add", "blackhole", "10.0.0.0/9")
+    for route in routes:
+        ip("route", "add", route, "via", "192.0.2.1")
+    finding = run_in(f"/run/netns/{host}", lambda: network_range_overlap(config()))
+    assert (finding and finding.verdict) == verdict
+    assert finding is None or text in finding.result

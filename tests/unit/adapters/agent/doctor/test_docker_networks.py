@@ -6,7 +6,7 @@ import pytest
 
 from adapters.agent.doctor.docker_networks import gateway_findings, network_findings
 from adapters.shared.docker.gateway_bridge import HOST_BINDING, ICC, IPV6, MASQUERADE, MTU, bridge_settings
-from core.health.diagnostic import INFO, WARNING
+from core.health.diagnostic import INFO, WARNING, Finding
 
 LOCAL = {HOST_BINDING: "127.0.0.1"}
 BRIDGE = {"Name": "docker_gwbridge", "Options": None}
@@ -44,4 +44,4 @@ def test_defaults_that_the_bridge_lacks_are_reported(networks: list, defaults: d
 
 
 def test_route_inside_the_range_is_information_on_a_host_without_the_driver() -> None:
-    assert [item.verdict for item in network_findings(None, "it contains a route")] == [INFO]
+    assert [item.verdict for item in network_findings(None, Finding(WARNING, "address range", "a route"))] == [INFO]

@@ -15,7 +15,7 @@ from tests.unit.adapters.agent.host_settings import host_settings
 
 @pytest.fixture(autouse=True)
 def capable_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("missing_features", "why_no_guard", "why_no_esp", "overlapping_route", "route_within"):
+    for name in ("missing_features", "why_no_guard", "why_no_esp", "overlapping_route", "narrowest_route"):
         monkeypatch.setattr(host, name, lambda *_, **__: "")
     monkeypatch.setattr(host, "has_ipv6", lambda: True)
 
