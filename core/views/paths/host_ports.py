@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from core.attach.exposure import is_in_named_network, service_addresses
-from core.containers.published_ports import PublishedPort, is_loopback, published_ports
+from core.containers.published_ports import PUBLISHED_MAX, PublishedPort, is_loopback, may_omit, published_ports
 from core.facts.index import FactIndex
 from core.kernel.plan import EXPOSED
 from core.mesh.transports.underlay_and_mtu import addresses_of
@@ -27,7 +27,7 @@ from core.services.blocking_policies import HIDDEN_CLIENTS
 from core.services.registry import IMPORT, targets_of
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
-from core.types import Address, PeerName, address_of, address_text, is_v4
+from core.types import Address, PeerName, Subnet, address_of, address_text, is_v4
 from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer
 from core.views.paths.verdict import Outcome, Verdict, note
@@ -51,6 +51,12 @@ class HostIndex:
         self.containers: dict[PeerName, list[KnownContainer]] = {}
         for container in containers:
             self.containers.setdefault(container.peer, []).append(container)
+
+    def subnet_with(self, address: Address) -> Subnet | None:
+        """Return a subnet in use on the overlay that contains an address. O(containers)."""
+        cidrs = (cidr for containers in self.containers.values() for it in containers for cidr in it.interfaces)
+        # As in `core.attach.subnet_isolation`, 0.0.0.0/0 does not count.
+        return next((cidr.subnet for cidr in cidrs if cidr.prefix and address in cidr.subnet), None)
 
 
 class HostPorts:
@@ -95,7 +101,7 @@ class HostPorts:
             return self._enter_export(service, host, destination)
         published = self._published_at(host, destination)
         if published is None:
-            return None
+            return None if service else self._beyond_known_bindings(host)
         if self.sender == host and self._source.is_container:
             return self._enter_from_bridge(*published)
         return self._enter_published(*published, self._clients_of_published(host, destination))
@@ -108,12 +114,19 @@ class HostPorts:
             return self._through_own_service(service, client)
         published = self._published_at(self.sender, destination)
         if published is None:
-            return self._interfaces.egress_to_own_host(self._source, destination, self._port)
+            egress = self._interfaces.egress_to_own_host(self._source, destination, self._port)
+            return egress + (self._beyond_known_bindings(self.sender) or Verdict())
         target, binding = published
         cidr = target.cidr_on(_publishing_network(target))
         translated = cidr.address if cidr else USUAL_BRIDGE_ADDRESS
         egress = self._interfaces.egress(self._source, translated, self._port_numbered(binding.port))
         return egress + self._enter_published(target, binding, [PROXY_ADDRESS])
+
+    def export_at(self, destination: Address) -> ServiceStatus | None:
+        """Return the export that gets the connections to an address of a host."""
+        host = self.host_with(destination)
+        service = self._service_at(host, destination) if host else None
+        return service if service and service.kind != IMPORT else None
 
     def published_by(self, target: KnownContainer, client: Address) -> Verdict | None:
         """Follow a connection to whichever host port publishes this port of a container; None if there is none."""
@@ -124,9 +137,27 @@ class HostPorts:
             is_same_family = is_v4(binding.address) == is_v4(client)
             if self._port.number in (binding.port, binding.host_port) and is_reachable and is_same_family:
                 return self._enter_published(target, binding, [PROXY_ADDRESS if is_local else client])
+        # Policies see any other client by the same address, whether or not the port is published.
+        if is_local and target.record and may_omit(target.record.published) and self._is_selected(target):
+            return Verdict(Outcome.UNKNOWN, (unknown_bindings(target),))
         return None
 
     # Published ports.
+
+    def _beyond_known_bindings(self, host: PeerName) -> Verdict | None:
+        """Return a doubt if a container with an ingress policy may publish the port in a binding that no fact has."""
+        if not self._port.text.startswith(f"{self._port.number}/"):
+            # A range of ports stands for the host's own programs.
+            return None
+        for container in self._index.containers.get(host, ()):
+            bindings = container.record.published if container.record else ()
+            if may_omit(bindings, self._port.number) and self._is_selected(container):
+                return Verdict(Outcome.UNKNOWN, (unknown_bindings(container),))
+        return None
+
+    def _is_selected(self, container: KnownContainer) -> bool:
+        workload = container.workload(self._policy.tables)
+        return workload is not None and bool(self._policy.tables.selecting(workload, is_into=True))
 
     def _clients_of_published(self, host: PeerName, destination: Address) -> list[Address]:
         if is_loopback(destination) or destination in self._overlay_addresses(host):
@@ -192,7 +223,26 @@ class HostPorts:
         clients = self._underlay_sources(destination) if is_external else []
         # NAT never changes the address family.
         endpoints = [it for it in service.endpoints if is_v4(it.address) == is_v4(destination)]
-        return _of_endpoints([self.to_endpoint(service, host, it, clients) for it in endpoints[:ENDPOINTS_MAX]])
+        verdicts = [self.to_endpoint(service, host, it, clients) for it in endpoints[:ENDPOINTS_MAX]]
+        verdict = _of_endpoints(verdicts) + _unchecked(len(endpoints))
+        return self._address_clash(service, host, clients[0]) + verdict if clients and not self.sender else verdict
+
+    def _address_clash(self, service: ServiceStatus, host: PeerName, client: Address) -> Verdict:
+        """Return the verdict on an outside client whose address may lie in a subnet that the overlay uses."""
+        address, name = address_text(client), PeerLabels(self._context).of(host)
+        advice = "move the overlay to a range that your sites do not use"
+        is_routed_to_overlay = masqueraded_as(self._context.facts, host, client) is not None
+        if service.keeps_client_address and (subnet := self._index.subnet_with(client)):
+            cause = (
+                f"{address} lies in {subnet}, which the overlay uses; {service.name} keeps the client's address, so it "
+                "drops an outside client that could pass for a container"
+            )
+            condition = f" if {name} has a more specific route to that client" if is_routed_to_overlay else ""
+            return Verdict(Outcome.DROPPED, (cause, f"{advice}, or export it again with --masquerade{condition}"))
+        if is_routed_to_overlay:
+            cause = f"{name} routes the subnet of {address} to the overlay, so replies need a more specific route"
+            return Verdict(Outcome.UNKNOWN, (cause, f"on {name}, see 'ip route get {address}'; or {advice}"))
+        return Verdict()
 
     def to_endpoint(
         self, service: ServiceStatus, host: PeerName, endpoint: EndpointStatus, external: Sequence[Address]
@@ -227,7 +277,7 @@ class HostPorts:
                 if is_allowed:
                     verdict += self._interfaces.egress_through_host(self.sender, *flow)
             verdicts.append(verdict)
-        return _of_endpoints(verdicts) if verdicts else scope
+        return _of_endpoints(verdicts) + _unchecked(len(ends)) if verdicts else scope
 
     def _service_at(self, host: PeerName, destination: Address) -> ServiceStatus | None:
         services = (it for it in self._snapshot.reported.services if f"{it.port}/{it.protocol}" == self._port.text)
@@ -261,6 +311,14 @@ class HostPorts:
         return self._port._replace(number=number)
 
 
+def unknown_bindings(container: KnownContainer) -> str:
+    """Explain that a port may be one of the published ports that a container's description omits."""
+    return (
+        f"only the first {PUBLISHED_MAX} port bindings of {container.name} are known; if 'docker port' on its host "
+        "lists this port, its ingress policies decide, for the container's own port"
+    )
+
+
 def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:
     """Return the verdict on a service, which is denied only if every endpoint is."""
     best = min(verdicts, key=lambda verdict: verdict.is_denied, default=Verdict())
@@ -269,6 +327,13 @@ def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:
         return best
     partly = f"but connections to {len(denied)} of its {len(verdicts)} endpoints are denied:"
     return best + note(partly, *denied[0].lines)
+
+
+def _unchecked(endpoints: int) -> Verdict:
+    """Return a note if a service has more endpoints than are evaluated."""
+    if endpoints <= ENDPOINTS_MAX:
+        return Verdict()
+    return note(f"not checked: {endpoints - ENDPOINTS_MAX} of its {endpoints} endpoints")
 
 
 def _of_family(addresses: Sequence[Address], example: Address) -> list[Address]:
