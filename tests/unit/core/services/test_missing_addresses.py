@@ -12,7 +12,7 @@ from core.kernel.plan import EXPOSED
 from core.services.missing_addresses import NOTES_MAX
 from core.types import address_of
 from tests.unit.core.services.service_host import Host, export
-from tests.unit.core.views.topology_map.facts import ANN, BOB, Hosts
+from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 
 def exporting_host(*endpoints: str) -> Host:
@@ -73,3 +73,17 @@ def test_export_of_a_named_network_gets_no_advice_to_expose_a_subnet(network: st
     hosts.publish(BOB, put(endpoint_key("site", target, address, 80), endpoint))
     [service] = hosts.past().services()
     assert any("weave expose CIDR" in note for note in service.caveats) == is_noted
+
+
+@pytest.mark.parametrize(("state", "has_problem"), [("ready", True), ("starting", False)])
+def test_endpoint_that_gets_no_connections_needs_no_address(state: str, has_problem: bool) -> None:
+    hosts = Hosts()
+    hosts.serve(1, "db:80")
+    hosts.expose(BOB, "10.32.0.1/24")
+    hosts.run(CAT, "shop-db-2", "10.32.1.5", state=state)
+    address = address_of("10.32.1.5")
+    hosts.publish(
+        CAT, put(endpoint_key("web", "db:80", address, 80), EndpointRecord("web", "db:80", address, 24, 80, 8))
+    )
+    [service] = hosts.past().services()
+    assert (service.answering, bool(service.problem)) == (1, has_problem)
