@@ -15,6 +15,7 @@ from adapters.shared.docker.client import DockerError
 from adapters.shared.docker.networks import DRIVERS
 from adapters.shared.options.settings import Settings
 from core.containers.workload_labels import policy_namespace
+from core.policy.parse_network_policy import fail_closed_policy_of
 from core.wording.lists import abridged_set
 
 
@@ -34,10 +35,11 @@ def open_ports_refusal(settings: Settings) -> str:
 
 
 def _protected_containers(daemon: str) -> Iterator[str]:
-    """Yield the names of those that a policy may select. Raises: AgentError, DockerError, ValueError."""
+    """Yield the names of those that an ingress policy may select. Raises: AgentError, DockerError, ValueError."""
     policies = json.loads(query(control_socket(), "/policies?format=json", timeout_s=TIMEOUT_S))
+    local = (fail_closed_policy_of(item["Document"]) for item in policies if item["Containers"])
     # A cluster-wide policy has no namespace.
-    namespaces = {policy["Name"].rpartition("/")[0] for policy in policies if policy["Containers"]}
+    namespaces = {policy.namespace for policy in local if policy.ingress is not None}
     if not namespaces or is_stopped(daemon):
         return
     ours = containers_by_network(daemon, DRIVERS)

@@ -21,7 +21,7 @@ def host(fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(agent_process, "running_pid", lambda _runtime: os.getpid())
     fake_host.agent.responses = {
-        "GET /policies": json.dumps([{"Name": "default/closed", "Containers": 1}]),
+        "GET /policies": listed("default/closed"),
         "GET /ps": f"{ID} 7e:00:00:00:00:01 10.32.0.1/12\n",
         "GET /previews/reset": json.dumps({"Lines": [], "Obstacle": ""}),
         "DELETE /peer": Refusal(400, "leaving"),
@@ -29,6 +29,17 @@ def host(fake_host: FakeHost, monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     fake_host.docker.responses = {"GET /networks": "[]"}
     run_container(fake_host)
     return fake_host
+
+
+def listed(name: str, count: int = 1, direction: str = "Ingress") -> str:
+    namespace, _, short = name.rpartition("/")
+    document: dict = {"kind": "NetworkPolicy", "metadata": {"name": short, "namespace": namespace}}
+    document["spec"] = {"policyTypes": [direction]}
+    if not namespace:
+        rule = {"action": "Deny", "from" if direction == "Ingress" else "to": [{"namespaces": {}}]}
+        spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, direction.lower(): [rule]}
+        document |= {"kind": "ClusterNetworkPolicy", "spec": spec}
+    return json.dumps([{"Name": name, "Containers": count, "Document": document}])
 
 
 def run_container(host: FakeHost, *networks: str, **fields: object) -> None:
@@ -64,7 +75,7 @@ def test_container_without_a_protected_port_is_no_obstacle(
 def test_only_policies_that_select_local_containers_count(
     host: FakeHost, capsys: pytest.CaptureFixture[str], name: str, count: int, expected: bool
 ) -> None:
-    host.agent.responses["GET /policies"] = json.dumps([{"Name": name, "Containers": count}])
+    host.agent.responses["GET /policies"] = listed(name, count)
     assert is_refused(capsys) is expected
 
 
@@ -77,3 +88,9 @@ def test_ports_close_with_the_last_network_of_a_container(
     host.docker.responses["GET /networks/1"] = json.dumps({"Containers": {ID: {}}})
     run_container(host, *networks)
     assert is_refused(capsys) is expected
+
+
+@pytest.mark.parametrize("name", ["default/no-metadata", "no-metadata"])
+def test_egress_policy_closes_no_port(host: FakeHost, capsys: pytest.CaptureFixture[str], name: str) -> None:
+    host.agent.responses["GET /policies"] = listed(name, direction="Egress")
+    assert not is_refused(capsys)
