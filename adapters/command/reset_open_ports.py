@@ -9,10 +9,10 @@ import json
 from collections.abc import Iterator
 
 from adapters.command.common import control_socket
-from adapters.command.docker_queries import TIMEOUT_S, containers_by_network, is_stopped, send_request
+from adapters.command.docker_queries import TIMEOUT_S, is_stopped, send_request
 from adapters.shared.agent_client import AgentError, query
 from adapters.shared.docker.client import DockerError
-from adapters.shared.docker.networks import DRIVERS
+from adapters.shared.docker.networks import is_ours
 from adapters.shared.options.settings import Settings
 from core.containers.workload_labels import policy_namespace
 from core.policy.parse_network_policy import fail_closed_policy_of
@@ -23,9 +23,12 @@ def open_ports_refusal(settings: Settings) -> str:
     """Return why the reset must wait; empty if it opens no port."""
     try:
         names = "" if settings.proxy is None else abridged_set(_protected_containers(settings.proxy.docker))
-    except (AgentError, DockerError, ValueError):
-        # The reset cannot leave the network without the agent, and containers stop with their daemon.
+    except (AgentError, ValueError):
+        # The reset cannot leave the network without the agent.
         return ""
+    except DockerError as error:
+        # Containers keep running while their daemon hangs, and after its exit with live-restore.
+        return f"policies apply to running containers, and it is unknown which published ports would open: {error}"
     if not names:
         return ""
     return (
@@ -42,11 +45,12 @@ def _protected_containers(daemon: str) -> Iterator[str]:
     namespaces = {policy.namespace for policy in local if policy.ingress is not None}
     if not namespaces or is_stopped(daemon):
         return
-    ours = containers_by_network(daemon, DRIVERS)
-    attached = set(query(control_socket(), "/ps", timeout_s=TIMEOUT_S).split()).union(*ours.values())
+    ours = {item["Name"] for item in send_request(daemon, "GET", "/networks", limit_s=TIMEOUT_S) if is_ours(item)}
+    attached = set(query(control_socket(), "/ps", timeout_s=TIMEOUT_S).split())
     for item in send_request(daemon, "GET", "/containers/json", limit_s=TIMEOUT_S):
-        is_selected = item["Id"] in attached and namespaces & {"", policy_namespace(item["Labels"] or {})}
-        keeps_network = item["NetworkSettings"]["Networks"].keys() - ours.keys()
-        if is_selected and keeps_network and any(port.get("PublicPort") for port in item["Ports"] or ()):
+        networks = item["NetworkSettings"]["Networks"].keys()
+        is_attached = item["Id"] in attached or networks & ours
+        is_selected = is_attached and namespaces & {"", policy_namespace(item["Labels"] or {})}
+        if is_selected and networks - ours and any(port.get("PublicPort") for port in item["Ports"] or ()):
             # Link aliases contain a second slash.
             yield from (name[1:] for name in item["Names"] if name.count("/") == 1)

@@ -85,7 +85,6 @@ def test_ports_close_with_the_last_network_of_a_container(
 ) -> None:
     host.agent.responses["GET /ps"] = ""
     host.docker.responses["GET /networks"] = json.dumps([{"Name": "weave", "Id": "1", "Driver": "weavemesh"}])
-    host.docker.responses["GET /networks/1"] = json.dumps({"Containers": {ID: {}}})
     run_container(host, *networks)
     assert is_refused(capsys) is expected
 
@@ -93,4 +92,15 @@ def test_ports_close_with_the_last_network_of_a_container(
 @pytest.mark.parametrize("name", ["default/no-metadata", "no-metadata"])
 def test_egress_policy_closes_no_port(host: FakeHost, capsys: pytest.CaptureFixture[str], name: str) -> None:
     host.agent.responses["GET /policies"] = listed(name, direction="Egress")
+    assert not is_refused(capsys)
+
+
+@pytest.mark.parametrize("request_line", ["GET /networks", "GET /containers/json"])
+def test_reset_waits_for_a_docker_that_fails_only_if_a_policy_may_close_ports(
+    host: FakeHost, capsys: pytest.CaptureFixture[str], request_line: str
+) -> None:
+    host.agent.responses["GET /ps"] = ""
+    host.docker.responses[request_line] = Refusal(500, "busy")
+    assert is_refused(capsys)
+    host.agent.responses["GET /policies"] = "[]"
     assert not is_refused(capsys)
