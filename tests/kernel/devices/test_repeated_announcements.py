@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import select
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
+from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import LibnetworkVeth
+from datapath.devices import exposed_addresses
 from tests.kernel.datapath_world import MTU, Host, Namespace, devices, sh
 from tests.support.marks import NEEDS_PRIVILEGES
 
@@ -36,9 +38,13 @@ def host() -> Iterator[Host]:
 
 def router_flags(host: Host, mac: str) -> set[bool]:
     """Ask the driver to announce a MAC address, and return the flags of the advertisements that it sends."""
+    return flags_sent_by(host, lambda: host.driver.announce(mac, (ADDRESS,)))
+
+
+def flags_sent_by(host: Host, action: Callable[[], None]) -> set[bool]:
     with host.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as capture:
         host.run(lambda: capture.bind(("weave", ETH_P_ALL)))
-        host.run(lambda: host.driver.announce(mac, (ADDRESS,)))
+        host.run(action)
         frames = []
         while select.select([capture], [], [], 0)[0]:
             frames.append(capture.recv(128))
@@ -62,4 +68,5 @@ def test_container_is_announced_as_a_router_if_it_forwards(host: Host, is_router
 def test_exposed_host_is_announced_as_a_router_if_it_forwards(host: Host, is_router: bool) -> None:
     host.sh("sh", "-c", FORWARDING.format(int(is_router)))
     mac = host.sh("ip", "-br", "link", "show", "weave").stdout.split()[2]
+    assert flags_sent_by(host, lambda: exposed_addresses.ensure(BridgeAddress("weave", ADDRESS))) == {is_router}
     assert router_flags(host, mac) == {is_router}

@@ -154,6 +154,12 @@ def test_pull_takes_only_this_hosts_published_images_and_wait_comes_last() -> No
     assert result.steps[-1] == AwaitServices(["web", "local", "built", "unnamed"], 7)
 
 
+def test_an_image_that_each_host_may_build_does_not_count_as_pulled() -> None:
+    project = shop(built={"image": "own", "build": {}})
+    [start] = steps(plan("b=db a", project, {"pulls": True}), StartServices)
+    assert start.pulled == (project.services["web"].image,)
+
+
 def test_a_renamed_services_container_is_removed_even_after_an_interrupted_run() -> None:
     first = after("a", RENAMED, **here(), **after("a"))
     assert steps(plan("", RENAMED, **here(), **first), RemoveContainers) == [RemoveContainers(["shop-db-1"])]

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from adapters.shared.command_line import Failure
 from adapters.tools.compose import runner
 from adapters.tools.compose.runner import Runner
-from adapters.tools.compose.steps import CheckFiles, PullImages, RemoveContainers
+from adapters.tools.compose.situation import Image
+from adapters.tools.compose.steps import CheckFiles, PullImages, RemoveContainers, StartServices
+from core.compose.job_releases import release_of
 from tests.laws.compose_model import ModelHost
 from tests.unit.adapters.tools.compose.situations import plan, shop
 
@@ -72,3 +75,18 @@ def test_a_pull_replaces_an_image_whatever_the_services_own_policy_is() -> None:
 
     Runner(compose_with_policy_missing, None, OneOverride(), shop(), "a").run([PullImages(["web"])])
     assert releases == {"db": "old", "web": "new"}
+
+
+@pytest.mark.parametrize(("pulled", "expected"), [((), ""), (("app",), "12345678")])
+def test_a_jobs_image_is_compared_only_if_it_was_just_pulled(
+    monkeypatch: pytest.MonkeyPatch, pulled: tuple[str, ...], expected: str
+) -> None:
+    compared: list[str] = []
+    monkeypatch.setattr(runner.Starter, "run", lambda self, _: compared.append(self.releases["migrate"].images))
+    web = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    daemon = SimpleNamespace(image=lambda _: Image("id", repo_digests=("app@sha256:123456789",)))
+    files = SimpleNamespace(own=(), release_of=lambda *image: release_of("compose.yaml", "digest", *image))
+    Runner(None, daemon, files, shop(web=web, migrate={"image": "app"}), "a").run(
+        [StartServices({}, (), 1, pulled=pulled)]
+    )
+    assert compared == [expected]

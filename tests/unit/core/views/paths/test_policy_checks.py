@@ -137,6 +137,7 @@ def host_with_many_bindings(document: str) -> DockerHost:
     ("source", "target", "port", "outcome", "is_noted"),
     [
         (API, HOST, "8016", "denied", False),
+        (API, HOST, "8016/udp", "unknown", True),
         (API, HOST, "8020", "unknown", True),
         (API, HOST, "22", "allowed", False),
         ("pod", HOST, "8020", "unknown", True),
