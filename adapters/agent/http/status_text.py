@@ -215,7 +215,7 @@ def _router(status: Status) -> Block:
     links = [link.established for peer in mesh.peers for link in peer.links]
     sums = [(sum(links), "established"), (len(links) - sum(links), "pending")]
     with_links = ", ".join(f"{count} {state}" for count, state in sums if count)
-    encrypted = config.trusted_before_password if config.has_password else ()
+    encrypted = config.trusted_for_admission if config.has_password else ()
     trusted = (subnet + " (encrypted: listed before the password)" * (subnet in encrypted) for subnet in config.trusted)
     return (
         ("Service", "router"),

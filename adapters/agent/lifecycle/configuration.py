@@ -127,8 +127,8 @@ class Configuration(AgentPart):
         start = self._start
         if start.is_moved and start.saved is not None:
             saved = replace(start.saved, docker_tls=saved.docker_tls or start.saved.docker_tls)
-        subnets = start.settings.config.trusted_before_password
-        saved = replace(saved, launch=start.trial or saved.launch, trusted_before_password=subnets)
+        subnets = start.settings.config.trusted_for_admission
+        saved = replace(saved, launch=start.trial or saved.launch, trusted_for_admission=subnets)
         if start.requires_encryption and start.key is not None:
             saved = replace(saved, encryption=Encryption.REQUIRED)
         saved = saved.after_start(start.key, is_saved=start.saves_key)

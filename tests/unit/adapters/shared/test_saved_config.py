@@ -128,6 +128,6 @@ def test_host_that_an_earlier_release_has_relaunched_without_its_password_stays_
 
 def test_file_of_a_release_that_did_not_record_trusted_subnets_is_read(data: Path) -> None:
     values = json.loads((data / "config.json").read_text())
-    del values["trusted_before_password"]
+    del values["trusted_for_admission"]
     (data / "config.json").write_text(json.dumps(values))
     assert saved_config.load(data) == CONFIG
