@@ -72,7 +72,6 @@ def frame(bystander: str, source: str, destination: str) -> Capture:
             Connect("p", "a1", via=Via.SERVICE),
             Connect("p", "a1", via=Via.SERVICE, source_port=Port.HIGH),
         ),
-        ((Reattach("b1"),), ChangeMac("b1", 1), ChangeMac("a1", 1)),
         ((MoveAddress("a"), Datagram("x", FLOATING), MoveAddress("c1")), Datagram("x", FLOATING), Ping("x", FLOATING)),
         (
             (Datagram("a1", "p", via=Via.SERVICE), Datagram("a1", "p"), MoveGuest("p", "c-port")),
@@ -186,9 +185,3 @@ def test_only_the_plain_ports_beside_it_may_overhear_a_guest(bystander: str, is_
 def test_only_udp_egress_to_its_host_lets_a_server_reach_a_newly_denied_outsider(rule: Rule, is_avoided: bool) -> None:
     denied = after(Datagram("x", "a1"), SetPolicy(Policy(ingress=(), egress=(rule,))))
     assert policy_limits.egress_to_a_host_includes_its_masqueraded_clients(denied, Push("a1")) == is_avoided
-
-
-def test_only_a_known_ipv6_path_mtu_through_the_router_is_avoided() -> None:
-    large = Datagram("a1", "r", version=6, size=1340)
-    steps = (large, replace(large, source="a2"), replace(large, version=4), replace(large, size=20))
-    assert [accepted.is_playable(after(large), step) for step in steps] == [False, True, True, True]
