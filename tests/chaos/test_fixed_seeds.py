@@ -8,19 +8,15 @@ import pytest
 
 from tests.chaos.plan import choose
 from tests.chaos.run import play
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
+
+pytestmark = [pytest.mark.nightly("a sample of make chaos"), *requirements]
 
 
 @pytest.mark.parametrize(
     ("seed", "docker", "features", "faults"),
     [
-        pytest.param(
-            1,
-            "installed",
-            "policy,service,expose,shared-labels,live-restore",
-            "restart-docker,kill-agent,kill-dns,set",
-            marks=pytest.mark.nightly("the older Docker"),
-        ),
+        (1, "installed", "policy,service,expose,shared-labels,live-restore", "restart-docker,kill-agent,kill-dns,set"),
         (2, "newest", "policy,lock,nat,shared-labels,previous-release", "upgrade,partition,cut-power"),
     ],
     ids=("seed1-installed", "seed2-newest"),

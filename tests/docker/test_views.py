@@ -17,11 +17,12 @@ from core.version import VERSION
 from tests.docs.machines import HOSTS, Machines, Shell
 from tests.support import browser as browsers
 from tests.support.browser import Browser
-from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.docker_daemon import pytestmark as requirements
 from tests.support.http_api import validated
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually, eventually_contains
 
+pytestmark = [pytest.mark.nightly("views that unit tests also cover"), *requirements]
 KINDS = {"peer-unreachable": "host3", "container-unhealthy": "blog-api-1", "volume-split": "blog/db"}
 """The problems, the worst first, with their subjects."""
 FAILING = "--health-cmd false --health-interval 1s --health-retries 1"

@@ -24,7 +24,7 @@ from tests.support.download_cache import UnavailableError
 from tests.support.machine import Machine
 from tests.support.resolved_host import ResolvedHost
 
-pytestmark = [*requirements, *systemd_host.NEEDS]
+pytestmark = [pytest.mark.nightly("a longer guide"), *requirements, *systemd_host.NEEDS]
 PAGE = DOCS / "how-to" / "laptop.md"
 NAME, OTHER_HOST, LAPTOP_ADDRESS, STRANGER = "db.shop_default.weave.local", "home1", "192.168.1.13", "203.0.113.9"
 PROJECT = """mkdir shop; cd shop

@@ -205,6 +205,7 @@ def test_three_hosts_go_to_this_version_and_back_and_lose_nothing(
     assert database("docker", "exec", "shop-db-1", "cat", "/data/order") == "teapot"
 
 
+@pytest.mark.nightly("a host that skips a release")
 def test_package_refuses_to_skip_a_release_and_its_step_works(boot: Callable[[int], DockerHost]) -> None:
     host = boot(1)
     install_package(host, "0.16.0")

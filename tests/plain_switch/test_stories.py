@@ -18,6 +18,7 @@ pytestmark = NEEDS_PRIVILEGES
 
 SEEDS = (*range(10), *range(81, 91), *range(120, 125), *range(180, 190))
 """From four eras. They need few changes, and partly the same hosts as the stored stories, which saves most time."""
+GENERATED = pytest.mark.nightly("a sample of make twin")
 STORIES = {
     **{path.stem: story_file.loads(path.read_text()) for path in Path(__file__).with_name("stories").glob("*.json")},
     **{f"seed{seed}": generate(seed) for seed in SEEDS},
@@ -43,7 +44,10 @@ def test_no_accepted_difference_skips_a_step_of_a_stored_story(name: str) -> Non
         situation.advance(step)
 
 
-@pytest.mark.parametrize("name", sorted(STORIES, key=by_hosts))
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=GENERATED if name.startswith("seed") else ()) for name in sorted(STORIES, key=by_hosts)],
+)
 def test_applications_see_the_same_as_on_a_plain_switch(search: Search, name: str) -> None:
     finding = search.examine(STORIES[name])
     if finding is not None and finding.is_confirmed:

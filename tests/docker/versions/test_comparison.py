@@ -74,6 +74,7 @@ def test_each_row_of_the_manual_has_a_rule() -> None:
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.nightly("a comparison with Docker's own networks")
 def test_projects_on_two_hosts_differ_from_dockers_networks_only_as_documented(
     docker: str, layout: str, pair: Pair, projects: Projects, oracle: Answers
 ) -> None:

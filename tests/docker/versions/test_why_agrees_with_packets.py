@@ -18,7 +18,7 @@ import pytest
 from dnslib import DNSRecord
 
 from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER
-from tests.docker.versions.newest_docker import pytestmark as pytestmark
+from tests.docker.versions.newest_docker import pytestmark as requirements
 from tests.docker.versions.policy_lab import (
     PolicyLab,
     policy_lab,
@@ -29,6 +29,7 @@ from tests.docker.versions.why.neighbours import behind_proxy, in_nested_subnet
 from tests.docker.versions.why.placements import project_candidates, start_project
 from tests.docker.versions.why.policies import Policy, closed_project, random_policies
 
+pytestmark = [pytest.mark.nightly("test_policy_coverage.py guards the packets themselves"), requirements]
 ROUNDS, THREADS = 12, 96
 UNPROXIED = "--userland-proxy=false"
 KINDS = (

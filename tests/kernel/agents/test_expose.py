@@ -222,6 +222,7 @@ def test_accept_rules_are_added_when_a_drop_policy_or_reject_rule_appears(world:
         assert saved_rules(world, backend).rindex("weave: marked") < saved_rules(world, backend).index("REJECT")
 
 
+@pytest.mark.nightly("starts a further firewall")
 def test_traffic_passes_firewalld_once_it_is_configured_as_documented(world: World, tmp_path: Path) -> None:
     """The configuration follows docs/how-to/firewalls.md."""
     try:

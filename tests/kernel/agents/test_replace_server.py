@@ -5,13 +5,15 @@ from __future__ import annotations
 import os
 from functools import partial
 
+import pytest
+
 from adapters.tools.lab.hosts import Lab, peer_name
 from tests.support import waiting
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-pytestmark = NEEDS_PRIVILEGES
+pytestmark = [pytest.mark.nightly("a rare procedure of a locked network"), NEEDS_PRIVILEGES]
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 NAME = f"wnrs{os.getpid()}"
 HOMES, OLD, NEW = "AB", "O", "N"

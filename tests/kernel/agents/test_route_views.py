@@ -91,6 +91,7 @@ def wait_for_all_links(lab: Lab) -> None:
     eventually_equal(link_counts, [2 * len(LINKS)] * len(HOSTS))
 
 
+@pytest.mark.nightly("waits for the timeouts of real agents")
 def test_views_name_the_relay_whose_counters_rise_and_forget_a_host_that_has_left(lab: Lab) -> None:
     wait_for_all_links(lab)
     first, back = relays_by_counters(lab)

@@ -64,6 +64,7 @@ def process_of(host: str) -> str:
     return (directory_of(host, "run") / "weave.pid").read_text()
 
 
+@pytest.mark.nightly("a host that skips a release")
 def test_no_command_replaces_an_old_agent_and_the_step_works(lab: Lab, too_old: str, previous: str) -> None:
     launch(lab, "A", too_old)
     address, process = run(lab, "A", too_old, "expose"), process_of("A")
@@ -105,6 +106,7 @@ def test_old_state_opens_after_a_reboot_and_from_a_backup(lab: Lab, too_old: str
     assert LEFT_IN_KERNEL in refusal(lab, "A", "weave", "launch", "--resume")
 
 
+@pytest.mark.nightly("a host that skips a release")
 def test_old_member_blocks_the_upgrade_until_it_is_upgraded(lab: Lab, too_old: str, previous: str) -> None:
     launch(lab, "A", previous)
     launch(lab, "B", too_old, lab.address("A", "B"))
