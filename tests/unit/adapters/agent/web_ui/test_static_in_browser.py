@@ -118,7 +118,7 @@ def test_url_restores_the_selection_and_the_time(page: Browser) -> None:
     assert page.evaluate("location.hash") == "#host=ams-02"
     page.evaluate("document.getElementById('earlier').click()")
     page.wait_for("location.hash.includes('&at=')")
-    page.wait_for("document.getElementById('when').textContent.includes('UTC')")
+    page.wait_for("document.getElementById('when').textContent.endsWith('UTC')")  # No longer "(loading)".
     address, when = page.evaluate("[location.href, document.getElementById('when').textContent]")
     reopened = show(page, address)
     reopened.wait_for("document.body.dataset.mode === 'past'")
