@@ -125,8 +125,8 @@ class _World:
     def is_as_placed(self) -> bool | None:
         """Return whether all hosts agree, and run what they have placed; or nothing runs at all."""
         if not any(map(self._running, SERVICES)):
-            # Nobody has stopped the containers that were lost with a former host, so a warning may be right.
-            return None if self._simulation.former_names else True
+            # The user has stopped neither a refused container nor those of a former host, so a warning may be right.
+            return None if self._simulation.former_names or self._may_have_refused() else True
         if self._agreed is None or any(self._running(name) != self._placed(name) for name in (DATABASE, WEB)):
             return False
         if len(set(self._agreed.placement)) > sum(len(self._placed(name)) for name in SERVICES):
@@ -136,6 +136,12 @@ class _World:
             is_alone = sum(it.service == JOB and host in self._placed(JOB) for host, it in self._containers) == 1
             return False if self._running(JOB) != self._placed(JOB) else is_alone or None
         return self._has_completed()
+
+    def _may_have_refused(self) -> bool:
+        """Return whether the database has a container on a host where some placement does not allow it."""
+        hosts = [host for host, it in self._containers if it.service == DATABASE]
+        declarations = self._simulation.docker.declared.values()
+        return any(not _places(it, DATABASE, host) for host in hosts for it in declarations)
 
     def _running(self, service: str) -> list[Host]:
         return [host for host in self._members if service in running_services(self._simulation, host).values()]

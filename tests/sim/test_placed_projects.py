@@ -92,6 +92,20 @@ def test_a_missed_host_violates_no_invariant_because_all_hosts_report_it(network
     assert failing(network, C) == [WEB]
 
 
+def test_a_refused_database_is_reported_although_nothing_runs(network: SimulatedNetwork) -> None:
+    network.perform(StartPluginContainer(B, "stray", network=NETWORK, project=PROJECT, service=DATABASE))
+    network.wait(9_000)
+    containers = ((A, f"{DATABASE}1"), (A, f"{JOB}1"), (B, f"{WEB}1"), (B, "stray"))
+    assert all(network.perform(*(StopPluginContainer(host, name, is_kept=True) for host, name in containers)))
+    network.wait(9_000)
+    assert Problem.SERVICE_REFUSED in problem_kinds(network, C)
+    assert list(projects.unfinished(network.simulation, [(it, it.replica) for it in network.world.hosts])) == []
+
+    assert network.perform(PruneContainers(B)) == [True]
+    network.wait(9_000)
+    assert problem_kinds(network, C) == []
+
+
 def test_names_outlast_a_partition_and_a_restart_only_where_the_project_is_placed(network: SimulatedNetwork) -> None:
     network.perform(Split((A,)))
     network.wait(60_000)
