@@ -23,9 +23,12 @@ def open_ports_refusal(settings: Settings) -> str:
     """Return why the reset must wait; empty if it opens no port."""
     try:
         names = "" if settings.proxy is None else abridged_set(_protected_containers(settings.proxy.docker))
-    except (AgentError, ValueError):
-        # The reset cannot leave the network without the agent.
-        return ""
+    except (AgentError, ValueError) as error:
+        # A busy agent may miss this query's timeout, and still leave the network.
+        return (
+            f"the agent did not say which published ports would open without its policies: {error}\n"
+            "Repeat the command, or use --force, which neither checks the ports nor tells the other hosts"
+        )
     except DockerError as error:
         # Containers keep running while their daemon hangs, and after its exit with live-restore.
         return f"policies apply to running containers, and it is unknown which published ports would open: {error}"

@@ -24,7 +24,7 @@ def test_only_a_host_that_has_left_warns_of_a_split_and_of_an_interruption(
     monkeypatch.setattr(agent_process, "end", press_ctrl_c)
     monkeypatch.setattr(docker_release, "release_networks", press_ctrl_c)
     fake_host.agent.responses = {"GET /sole-relay": "a split", "DELETE /peer": "" if has_left else Refusal(400, "no")}
-    fake_host.agent.responses["GET /bound-services"] = "one export\nanother export\n"
+    fake_host.agent.responses |= {"GET /bound-services": "one export\nanother export\n", "GET /policies": "[]"}
     assert main(["reset"]) == (130 if has_left else 1)
     messages = capsys.readouterr().err
     assert ("WARNING: a split\nWARNING: one export\nWARNING: another export" in messages) == has_left

@@ -104,3 +104,17 @@ def test_reset_waits_for_a_docker_that_fails_only_if_a_policy_may_close_ports(
     assert is_refused(capsys)
     host.agent.responses["GET /policies"] = "[]"
     assert not is_refused(capsys)
+
+
+@pytest.mark.parametrize("request_line", ["GET /policies", "GET /ps"])
+def test_reset_waits_for_an_agent_that_does_not_answer_but_could_still_leave(
+    host: FakeHost, capsys: pytest.CaptureFixture[str], request_line: str
+) -> None:
+    host.agent.responses[request_line] = Refusal(503, "busy")
+    assert is_refused(capsys)
+    assert host.agent.changes == []
+
+
+def test_reset_waits_for_a_complete_list_of_policies(host: FakeHost, capsys: pytest.CaptureFixture[str]) -> None:
+    host.agent.responses["GET /policies"] = listed("default/closed")[:-2]
+    assert is_refused(capsys)
