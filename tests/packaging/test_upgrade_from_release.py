@@ -24,6 +24,7 @@ from tests.support.docker_host import DockerHost, eventually
 from tests.support.feature_probes import can_reach_python_package_index
 from tests.support.releases import PREVIOUS, ROOT, TOO_OLD, released_archive
 from tests.support.root_host import PRODUCT
+from tests.support.timeouts import BOOT_TIMEOUT_S
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"UPGRADES OF THE PACKAGE ARE NOT TESTED: {WHY_NOT}")
@@ -85,6 +86,7 @@ def boot(packages: Path, tmp_path: Path) -> Iterator[Callable[[int], DockerHost]
         (directory := tmp_path / str(number) / "nothing").mkdir(parents=True)
         host = DockerHost(root, directory, directory.parent, packages)
         host.name += f"h{number}"
+        host.timeout_s = BOOT_TIMEOUT_S  # One `dpkg` command unpacks and compiles a release, and replaces the agent.
         stack.enter_context(host)
         # The root has only some of Debian's essential packages.
         shell(host, "rm /usr/local/bin/weave; ln -s $(command -v busybox) /usr/local/bin/grep")
