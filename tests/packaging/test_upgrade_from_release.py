@@ -86,7 +86,6 @@ def boot(packages: Path, tmp_path: Path) -> Iterator[Callable[[int], DockerHost]
         (directory := tmp_path / str(number) / "nothing").mkdir(parents=True)
         host = DockerHost(root, directory, directory.parent, packages)
         host.name += f"h{number}"
-        host.timeout_s = BOOT_TIMEOUT_S  # One `dpkg` command unpacks and compiles a release, and replaces the agent.
         stack.enter_context(host)
         # The root has only some of Debian's essential packages.
         shell(host, "rm /usr/local/bin/weave; ln -s $(command -v busybox) /usr/local/bin/grep")
@@ -106,7 +105,10 @@ def dpkg_command(version: str) -> str:
 
 
 def install_package(host: DockerHost, version: str) -> str:
-    return shell(host, dpkg_command(version))
+    """Unpack and compile a release, and replace the agent. That takes minutes on a busy machine."""
+    result = host.try_run("sh", "-ec", dpkg_command(version), timeout_s=BOOT_TIMEOUT_S)
+    assert result.returncode == 0, f"{host.name}: {result.stdout}{result.stderr}"
+    return result.stdout.strip()
 
 
 def install_beside(host: DockerHost, version: str) -> str:
