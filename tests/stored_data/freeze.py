@@ -6,7 +6,7 @@ freeze a release again to make a test pass. If a release stores something new, f
 Real agents of the release form this network, using only that release's commands:
 
     host1   the founder: a container, an exposed address, DNS records, an export, Compose's `web` and `cache`
-    host2   joined host1: a container, a policy, an import, Compose's `db`
+    host2   joined host1: a container, a sandbox attached through CNI, a policy, an import, Compose's `db`
     host3   joined host1, and was then separated from the others with `weave forget`
     host4   joined host1, and was revoked; its files are not kept
 
@@ -17,6 +17,7 @@ the JSON file beside the archive. All passwords, tokens and keys in a sample are
 from __future__ import annotations
 
 import argparse
+import json
 import lzma
 import tarfile
 import tempfile
@@ -33,6 +34,7 @@ from tests.support.busybox import IMAGE
 
 OPTIONS = "--ipalloc-range 10.40.0.0/16 --mtu 1300"
 """Not the defaults, so that a host that loses its options is noticed."""
+DUAL_STACK_OPTIONS = "--ipalloc-range 10.40.0.0/16,fd00:40::/64 --mtu 1300"
 NO_DOCKER = "--proxy=false --plugin=false --docker-api="
 POLICY = """\
 apiVersion: networking.k8s.io/v1
@@ -50,7 +52,14 @@ services:
   db: {{<<: *idle, volumes: ["orders:/data"]}}
 volumes: {{cached: {{}}, orders: {{}}}}
 """
-STORED = ("etc/default/weave", "etc/weave", "var/lib/weave", "var/lib/weave-compose", PROJECT, RECORDING)
+CNI_NETWORK = {
+    "cniVersion": "1.0.0",
+    "name": "weave",
+    "type": "weave-net",
+    "ipam": {"routes": [{"dst": "192.0.2.0/24"}]},
+    "runtimeConfig": {"bandwidth": {"egressRate": 8_000_000, "egressBurst": 640_000}},
+}
+STORED = ("etc/cni", "etc/default/weave", "etc/weave", "var/lib/weave", "var/lib/weave-compose", PROJECT, RECORDING)
 SETTLE_S = 8
 """Long enough for gossip, health checks and the agent's polling of project files."""
 DISCONNECT_S = 75
@@ -93,6 +102,8 @@ def _populate(version: str, hosts: Sequence[Host]) -> None:
     host1, host2, host3 = hosts[:3]
     _launch(version, hosts)
     _add_containers(host1, host2)
+    if has(version, "CNI"):
+        _add_sandbox(host2)
     host3.shell("weave expose -h separated.weave.local")
     if has(version, "compose-override"):
         _place_project(version, host1, host2)
@@ -110,7 +121,8 @@ def _launch(version: str, hosts: Sequence[Host]) -> None:
     for host in hosts[:2]:
         host.start_docker()
     for host in hosts:
-        options = OPTIONS if host in hosts[:2] else f"{OPTIONS} {NO_DOCKER}"
+        options = DUAL_STACK_OPTIONS if has(version, "IPv6") else OPTIONS
+        options += "" if host in hosts[:2] else f" {NO_DOCKER}"
         options += f" --record /{RECORDING}" if host is founder else ""
         peer = "" if host is founder else founder.address
         if not has(version, "saved launch"):
@@ -136,6 +148,14 @@ def _add_containers(host1: Host, host2: Host) -> None:
     host1.shell("weave service export site 8080 --to front:80")
     host2.shell("weave service import ledger 192.0.2.10:5432 --check none")
     host2.shell("weave policy apply -", POLICY)
+
+
+def _add_sandbox(host: Host) -> None:
+    """Attach a network namespace as a container runtime would, with a route and a bandwidth limit."""
+    host.shell("WEAVE_CNI_PLUGIN_DIR=/run/cni-bin weave setup-cni; ip netns add sandbox")
+    variables = "CNI_COMMAND=ADD CNI_CONTAINERID=sandbox CNI_IFNAME=eth0 CNI_NETNS=/run/netns/sandbox"
+    host.shell(f"{variables} CNI_PATH=/run/cni-bin /run/cni-bin/weave-net", json.dumps(CNI_NETWORK))
+    host.shell("weave dns-add sandbox -h sandbox.weave.local")
 
 
 def _place_project(version: str, host1: Host, host2: Host) -> None:

@@ -23,6 +23,7 @@ COMMITS = {
     "0.15.0": "5218a4f7",
     "0.16.0": "6704ba23",
     "0.17.0": "f90b59e2",
+    "0.18.0": "66d4c8972",
 }
 """Oldest first. For a version without a release commit, this is the last commit that has its number."""
 
@@ -38,6 +39,9 @@ FIRST_WITH = {
     "compose-up": "0.10.0",
     "published placement": "0.11.0",
     "claims": "0.17.0",
+    # Earlier releases have these two as well, but their samples lack them.
+    "IPv6": "0.18.0",
+    "CNI": "0.18.0",
 }
 
 

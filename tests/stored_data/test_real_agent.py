@@ -37,7 +37,7 @@ def hosts(version: str, tmp_path: Path) -> Iterator[list[Host]]:
         yield hosts
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.6.0", "0.12.0", "0.16.0"])
+@pytest.mark.parametrize("version", ["0.1.0", "0.6.0", "0.12.0", "0.16.0", "0.18.0"])
 def test_a_network_resumes_with_the_state_of_an_old_release(version: str, hosts: list[Host]) -> None:
     host1, host2, host3 = hosts
     for host in (host3, host1):
@@ -45,7 +45,8 @@ def test_a_network_resumes_with_the_state_of_an_old_release(version: str, hosts:
     if has(version, "published placement"):
         # host2 has not run today's code yet, so its old facts are the only sign of the database.
         claims = json.loads(host1("busybox", "wget", "-qO-", "http://127.0.0.1:6784/projects/data"))["Claims"]
-        assert "shop/db on host2" in summary.claims(claims)
+        storage = " shop_orders" if has(version, "claims") else ""
+        assert f"shop/db on host2{storage}" in summary.claims(claims)
     host2("systemctl", "start", "weave")
     eventually(lambda: "established" in host1("weave", "status", "connections"))
 
