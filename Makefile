@@ -146,17 +146,12 @@ test-full-node: privileges kubernetes
 test-passwords: setup
 	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/agents/test_password_rollout.py
 
-# Pin the newest versions of the Python packages that pyproject.toml allows. The newest releases of some development
-# tools need a later Python than Debian 12's, which then chooses for itself; the last step fails if the list lacks one.
-NOT_FOR_DEBIAN_12 := docutils|rpds-py|soupsieve|Sphinx
+# Pin the newest versions of the Python packages that pyproject.toml allows.
 constraints:
 	rm -rf build/constraints && python$$(cat .python-version) -m venv build/constraints
 	build/constraints/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools -e '.[dev]'
 	echo '# The Python packages for development, tests and releases. `make constraints` updates this file.' >constraints.txt
-	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip | \
-		sed -E 's/^($(NOT_FOR_DEBIAN_12))==.*/& ; python_version >= "3.13"/' >>constraints.txt
-	build/constraints/bin/python -m pip --python /usr/bin/python3 install --quiet --disable-pip-version-check \
-		--dry-run --ignore-installed --break-system-packages -c constraints.txt '.[dev]'
+	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
 	rm -rf build/constraints
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
