@@ -109,7 +109,7 @@ def _schedule_kernel_workers(policy: int) -> None:
         try:
             if comm.read_text().startswith(("napi/", "kworker/")):
                 os.sched_setscheduler(int(comm.parent.name), policy, os.sched_param(0))
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             # The thread has exited.
             continue
 

@@ -170,7 +170,7 @@ class Measurement:
             try:
                 if "python" in Path(f"/proc/{pid}/cmdline").read_text():
                     spent[pid] = processor_ns(pid) // 1_000_000
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 # The process has exited.
                 continue
         return spent

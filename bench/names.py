@@ -268,7 +268,7 @@ def _wait_for(server: Server, name: str) -> None:
                 client.send(query)
                 if not client.recv(4_096)[3] & 0x0F:
                     return
-            except (TimeoutError, ConnectionRefusedError):
+            except TimeoutError, ConnectionRefusedError:
                 time.sleep(0.05)
 
 

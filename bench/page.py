@@ -126,7 +126,7 @@ def _server() -> Iterator[tuple[int, str]]:
             try:
                 urlopen(url).close()
                 break
-            except (URLError, ConnectionError):
+            except URLError, ConnectionError:
                 if time.monotonic() > deadline or process.poll() is not None:
                     raise
                 time.sleep(0.1)

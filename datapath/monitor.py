@@ -146,7 +146,7 @@ class Monitor:
                 changed = reduce(or_, (self._part_of(sock.proto, *message) for message in messages(data)), changed)
             except BlockingIOError:
                 break
-            except (OSError, struct.error, ValueError, LookupError):
+            except OSError, struct.error, ValueError, LookupError:
                 # Notifications were lost, or one is malformed.
                 self._read_all()
                 return EVERYTHING

@@ -46,7 +46,7 @@ def is_namespace(path: str) -> bool:
     try:
         with opened(path):
             return True
-    except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
+    except FileNotFoundError, NotADirectoryError, ProcessLookupError:
         return False
     except OSError:
         return True

@@ -163,7 +163,7 @@ def _name_of(image: Path) -> str:
         with tarfile.open(image) as tar:
             first = tar.next()
             return first.name.removesuffix(".json") if first is not None else ""
-    except (OSError, tarfile.TarError):
+    except OSError, tarfile.TarError:
         return ""
 
 

@@ -45,7 +45,7 @@ def workload_names() -> dict[str, str]:
     """Return the `namespace/name` of all Kubernetes pods, by container ID."""
     try:
         workloads = json.loads(query(control_socket(), "/workloads", timeout_s=TIMEOUT_S))
-    except (AgentError, ValueError):
+    except AgentError, ValueError:
         return {}
     return {str(container): str(name) for container, name in workloads.items()} if isinstance(workloads, dict) else {}
 
@@ -65,5 +65,5 @@ def _names_in_dns() -> dict[str, str]:
         entries = json.loads(query(control_socket(), "/name", timeout_s=TIMEOUT_S))
         pairs = ((str(entry["ContainerID"]), str(entry["Hostname"]).partition(".")[0]) for entry in reversed(entries))
         return {ident.removeprefix(ENDPOINT): name for ident, name in pairs if not re.fullmatch(SHORT_ID, name)}
-    except (AgentError, ValueError, KeyError, TypeError):
+    except AgentError, ValueError, KeyError, TypeError:
         return {}

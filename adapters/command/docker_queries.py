@@ -138,7 +138,7 @@ def containers_by_network(daemon: str, drivers: Collection[str]) -> dict[str, li
                 # The list of networks omits their containers.
                 details = _get(daemon, f"/networks/{quote(network['Id'], safe='')}", NAMES_TIMEOUT_S)
                 attached[network["Name"]] = list(details.get("Containers") or ())
-    except (DockerError, KeyError, TypeError, AttributeError):
+    except DockerError, KeyError, TypeError, AttributeError:
         return {}
     return {name: ids for name, ids in attached.items() if ids}
 
@@ -160,7 +160,7 @@ def why_unattached(container: DockerContainer, attached: Collection[str]) -> Una
     daemon = address(os.environ)
     try:
         ours = our_networks(lambda path: _get(daemon, path, NAMES_TIMEOUT_S), (container,))
-    except (DockerError, TypeError, AttributeError):
+    except DockerError, TypeError, AttributeError:
         # `weave doctor` reports a daemon that does not respond.
         return None
     return explain_unattached(container, attached, ours)
@@ -307,6 +307,6 @@ def _is_local(host: str) -> bool:
         family, kind, _, _, sockaddr = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind) as probe:
             probe.bind(sockaddr)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False
     return True

@@ -156,7 +156,7 @@ def reset(args: list[str]) -> int:
             request_best_effort("POST", "/stop")
             agent_process.end(pid)
         systemd.leave(os.environ)
-    except (Failure, KeyboardInterrupt):
+    except Failure, KeyboardInterrupt:
         warn("this host is only partly reset; complete that with 'weave reset --force', which deletes its state")
         raise
     return exec_program(AGENT, ("reset",))
@@ -255,7 +255,7 @@ def _warn_of_interruption() -> None:
     """Warn about the traffic between hosts that ends with the agent; in a script, only if it ends at once."""
     try:
         hosts = json.loads(query(control_socket(), "/hosts", timeout_s=WARNING_TIMEOUT_S))
-    except (AgentError, ValueError):
+    except AgentError, ValueError:
         # An agent that does not respond must still be stopped.
         return
     links = [host for host in hosts if host["Transport"]]

@@ -45,7 +45,7 @@ class WaitReporter:
         while not self._running.acquire(timeout=REPORT_AFTER_S):
             try:
                 why = reason(self._query(), self._container)
-            except (AgentError, ValueError):
+            except AgentError, ValueError:
                 why = OTHERWISE
             if why != last_reason and self._running.locked():
                 text = sanitize_for_terminal(with_names(f"{self._container} is waiting: {why} (Ctrl-C to cancel)"))

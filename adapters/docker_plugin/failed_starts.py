@@ -142,7 +142,7 @@ async def _stored_description(docker: Docker, container: str) -> Mapping[str, An
     path = Path(await docker.directory()) / CONTAINER_FILE.format(container)
     try:
         config = json.loads(await asyncio.to_thread(path.read_bytes))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return config if isinstance(config, dict) else {}
 

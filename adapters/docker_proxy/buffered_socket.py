@@ -182,7 +182,7 @@ class SecureStream(Stream):
                     break
                 await self._feed()
                 continue
-            except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+            except ssl.SSLEOFError, ssl.SSLZeroReturnError:
                 break
             if not data:
                 break

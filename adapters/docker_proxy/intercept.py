@@ -186,7 +186,7 @@ class _Exec:
             document = document_of(body)
             command = document.get("Cmd")
             inspected = await self._docker.container(self._name)
-        except (DocumentError, RequestError):
+        except DocumentError, RequestError:
             return body
         argv = [command] if isinstance(command, str) else command
         if not argv or not isinstance(argv, list):
@@ -232,7 +232,7 @@ class _Inspect:
     async def _rewrite_addresses(self, document: JsonEdit, name: str) -> None:
         try:
             attachment = await self._attacher.describe(name) if self._options.rewrite_inspect else None
-        except (AttachError, RequestError):
+        except AttachError, RequestError:
             # Fall back to the daemon's address, which is also valid.
             return
         if attachment is None:

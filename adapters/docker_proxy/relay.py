@@ -97,7 +97,7 @@ class Relay:
             await self._send_error(error.status, str(error))
         except HeadError as error:
             await self._send_error(400, f"malformed request: {error}")
-        except (Disconnected, OSError):
+        except Disconnected, OSError:
             return
         finally:
             self._client.close()
@@ -191,7 +191,7 @@ class Relay:
                     ahead += data
             finally:
                 self._client.push_back(ahead)
-        except (OSError, Disconnected, HeadError):
+        except OSError, Disconnected, HeadError:
             await self._daemon.end()
 
     async def _relay_response(self, request: Request, exchange: Exchange | None) -> Response:

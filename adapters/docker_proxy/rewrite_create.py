@@ -169,7 +169,7 @@ def _expanded(template: str, match: re.Match[str]) -> str:
         name = reference[1] or reference[2]
         try:
             return match[int(name) if name.isdigit() else name] or ""
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             return ""
 
     return re.sub(r"\$\$|\$\{(\w+)\}|\$(\w+)", value, template)

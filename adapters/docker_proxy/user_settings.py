@@ -104,7 +104,7 @@ def _recorded(label: object) -> dict[str, list[Any]]:
     """Return the changes recorded in our label; none if it is malformed."""
     try:
         return {name: [before, after] for name, (before, after) in json.loads(str(label)).items()}
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         return {}
 
 

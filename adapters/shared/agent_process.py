@@ -49,7 +49,7 @@ def running_pid(runtime: Path, name: str = PID) -> int | None:
     try:
         number, started = (runtime / name).read_text().split()
         pid = int(number)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return pid if is_alive(pid) and _start_time(pid) == started else None
 

@@ -63,7 +63,7 @@ def _is_container_up(runtime: Path) -> bool:
     except TimeoutError:
         # Docker does not describe a container while it starts it.
         return True
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return False
 
 

@@ -80,5 +80,5 @@ def is_locked(data: Path) -> bool:
     """Return whether the saved access list has a lock, for the messages of commands. False if it cannot be read."""
     try:
         return bool(locks_in(load_access_list(data).entries))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -89,7 +89,7 @@ def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:
             overlapping = _overlapping_routes(lines, wanted, bridge)
             conflicts = (route for route in overlapping if route.prefixlen > CATCH_ALL_BITS or route.subnet_of(wanted))
             return str(next(conflicts, ""))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return ""
 
 

@@ -53,7 +53,7 @@ def _address(runtime: str) -> str:
     try:
         with open(os.path.join(runtime, OPTIONS), encoding="utf-8") as file:
             args = file.read().split("\0")
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         args = []
     for arg, following in pairwise((*args, "")):
         option, equals, value = arg.partition("=")

@@ -49,7 +49,7 @@ def unpacked(record: PolicyRecord) -> PolicyRecord:
         reader = zlib.decompressobj()
         text = reader.decompress(record.compressed, DOCUMENT_MAX)
         document = text.decode("utf-8", "surrogatepass") if reader.eof else record.document
-    except (zlib.error, ValueError):
+    except zlib.error, ValueError:
         document = record.document
     return replace(record, document=document, compressed=b"")
 

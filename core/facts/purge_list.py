@@ -85,7 +85,7 @@ def entries_of(part: PurgedRecord) -> dict[PeerName, Position]:
     """Return the valid entries of a part, which any peer may have written."""
     try:
         text = zlib.decompressobj().decompress(part.entries, FACT_BODY_SIZE_MAX).decode()
-    except (zlib.error, UnicodeError):
+    except zlib.error, UnicodeError:
         return {}
     entries = ((PeerName(peer), (int(incarnation), int(seq))) for incarnation, seq, peer in _ENTRY.findall(text))
     return {peer: position for peer, position in entries if max(position) <= SEQ_MAX}

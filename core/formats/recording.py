@@ -222,7 +222,7 @@ def version_of(data: bytes) -> str:
     try:
         _, body = next(_bodies(data))
         return str(msgpack.unpackb(body, unicode_errors="surrogatepass")[1]["config"]["version"])
-    except (RecordingError, StopIteration, ValueError, LookupError, TypeError, msgpack.UnpackException):
+    except RecordingError, StopIteration, ValueError, LookupError, TypeError, msgpack.UnpackException:
         return ""
 
 

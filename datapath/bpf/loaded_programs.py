@@ -58,7 +58,7 @@ def _program_ids() -> Iterator[int]:
     for _ in range(PROGRAMS_MAX):
         try:
             number = syscall.next_prog_id(number)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return
         yield number
 

@@ -163,7 +163,7 @@ def _is_free(port: int) -> bool:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((DOCKER_DNS_SERVER, port))
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             return False
     return True
 

@@ -224,5 +224,5 @@ def _in_pod(interface: OldInterface, action: Callable[[Interface], None]) -> boo
 
     try:
         return run_in(interface.netns, act)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False

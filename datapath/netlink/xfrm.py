@@ -186,7 +186,7 @@ def _dump(kind: int) -> tuple[bytes, ...]:
 def _remove_if_exists(kind: int, payload: bytes) -> bool:
     try:
         client.do(NETLINK_XFRM, kind, 0, payload)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
     return True
 

@@ -152,7 +152,7 @@ def take_over(directory: str) -> WorkerState | None:
             connection.send(encode(Succeed(FORMAT)))
             wait_while_blocked(connection, _peer(connection)[0])
             return _receive_state(connection)
-        except (OSError, ControlError):
+        except OSError, ControlError:
             if pidfd >= 0 and _syscall(SYS_PIDFD_SEND_SIGNAL, pidfd, signal.SIGKILL, 0, 0) == 0:
                 # The TAP device is released when the process has exited.
                 select.select([pidfd], [], [], END_S)

@@ -188,7 +188,7 @@ def test_proxy_keeps_serving_after_malformed_requests(docker: Proxied) -> None:
                 client.sendall(data)
                 client.shutdown(socket.SHUT_WR)
                 response = client.recv(100)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 continue
             assert response.startswith(b"HTTP/1.1 400") or not response
     assert docker("version", "-f", "{{.Server.Version}}")

@@ -65,7 +65,7 @@ def _prepare(site: Site, stack: ExitStack) -> tuple[list[Activity], dict[str, En
 def _works(activity: Activity) -> bool:
     try:
         activity.work()
-    except (OSError, AssertionError):
+    except OSError, AssertionError:
         return False
     return True
 

@@ -326,7 +326,7 @@ def _load(file: Path) -> dict[str, _Entry]:
     """Return the saved relays; none if the file is missing or damaged. They are then requested again."""
     try:
         return {key: _Entry(relay_of(text), int(inode)) for key, (inode, text) in json.loads(file.read_bytes()).items()}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except OSError, ValueError, TypeError, AttributeError:
         return {}
 
 

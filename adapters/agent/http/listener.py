@@ -226,7 +226,7 @@ class HttpListener:
                 for begin in range(0, len(body), LARGE_SIZE):
                     await response.write(body[begin : begin + LARGE_SIZE])
                 await response.write_eof()
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             if request.transport is not None:
                 request.transport.abort()
         finally:

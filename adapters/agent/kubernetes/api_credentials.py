@@ -145,7 +145,7 @@ def _parsed(path: str) -> Mapping[str, Any]:
     try:
         # JSON is YAML, too, and needs no library.
         config = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         try:
             import yaml
         except ImportError as error:

@@ -144,7 +144,7 @@ def _load(data: Path) -> ClusterMembership | None:
         fields = json.loads((data / CLUSTER_FILE).read_bytes())
         peers = tuple(Origin(str(peer), int(incarnation)) for peer, incarnation in fields["former_peers"])
         return ClusterMembership(str(fields["cluster"]), str(fields["server"]), peers)
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return None
 
 

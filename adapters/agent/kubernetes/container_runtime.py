@@ -58,7 +58,7 @@ def find_runtime() -> Runtime | None:
                 runtime = read(process, _option(_cmdline(PROCESSES / str(os.getppid())), "-address"))
                 if runtime is not None:
                     return runtime
-        except (OSError, ValueError, TypeError, AttributeError, RecursionError):
+        except OSError, ValueError, TypeError, AttributeError, RecursionError:
             # The process has exited, or its files have become invalid since it read them.
             continue
     return None

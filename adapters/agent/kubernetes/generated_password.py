@@ -221,5 +221,5 @@ def _load(data: Path) -> _Copy | None:
     try:
         fields = json.loads((data / FILE).read_bytes())
         return _Copy(str(fields["cluster"]), str(fields["password"]))
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return None

@@ -45,7 +45,7 @@ def is_shutting_down() -> bool:
     for argv, states in SHUTDOWN_QUERIES:
         try:
             result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=QUERY_TIMEOUT_S)
-        except (OSError, subprocess.TimeoutExpired):
+        except OSError, subprocess.TimeoutExpired:
             # This machine uses another init system, or this one is not responding.
             continue
         if result.stdout.decode(errors="replace").strip().rpartition(" ")[2] in states:

@@ -384,7 +384,7 @@ def _open_copy(path: Path, peer: PeerName, new_incarnation: int) -> OpenedJourna
             source.backup(copy._database)
         _check_schema(path, copy._database)
         opened = copy.recover(peer, new_incarnation, ())
-    except (sqlite3.Error, UnicodeError, _Damaged):
+    except sqlite3.Error, UnicodeError, _Damaged:
         copy.close()
         return None
     if all(delta.origin != opened.recovered.origin for delta in opened.recovered.streams):
@@ -491,7 +491,7 @@ def _incarnation_seen(path: Path, peer: PeerName) -> int:
             # With this setting SQLite reads the rest of a truncated file.
             database.execute("PRAGMA writable_schema = ON")
             row = database.execute(query, (peer,)).fetchone()
-        except (sqlite3.DatabaseError, UnicodeError):
+        except sqlite3.DatabaseError, UnicodeError:
             # This part is unreadable. That is expected in a damaged file.
             continue
         finally:

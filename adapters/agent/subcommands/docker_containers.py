@@ -86,7 +86,7 @@ async def _containers(settings: Settings, *, only_running: bool) -> list[DockerC
         context = tls_contexts(settings.proxy)[1]
         docker = Docker(settings.proxy.docker, context, timeout_s=TIMEOUT_S, only_if_running=True)
         containers = await (docker.running() if only_running else docker.existing())
-    except (DockerError, ProxyError):
+    except DockerError, ProxyError:
         # Containers stop with their daemon, which rewrites their files when it starts them.
         return []
     return list(filter(None, await asyncio.gather(*(_inspect(docker, container) for container in containers))))

@@ -190,7 +190,7 @@ def _is_same(launch: Launch, args: Sequence[str], env: Mapping[str, str], key: b
         wanted = settings_of([*launch.found, *args], env)
         current = settings_of([*launch.found, *launch.words], launch.variables)
         current_key = from_key_file(str(saved_config.unit_key_file())) if launch.has_key else None
-    except (Failure, PasswordError):
+    except Failure, PasswordError:
         return False
     if wanted.config.resume:
         # A restarted agent has resumed already.

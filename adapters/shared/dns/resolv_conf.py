@@ -89,7 +89,7 @@ def servers_of(content: bytes) -> tuple[tuple[str, int], ...]:
         if match:
             try:
                 servers.add(_server(match[1]))
-            except (ValueError, OSError):
+            except ValueError, OSError:
                 continue
     return tuple(servers)[:SERVERS_MAX]
 

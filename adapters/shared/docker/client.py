@@ -62,7 +62,7 @@ def checked(path: str, response: Answer) -> bytes:
         return body
     try:
         text = str(json.loads(body)["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         text = f"not found: {path}" if status == NOT_FOUND else f"status {status} with no error message"
     raise (Missing if status == NOT_FOUND else DockerError)(status, text)
 

@@ -28,5 +28,5 @@ def published(runtime: Path) -> list[str]:
     """Return the addresses; none if the file cannot be read. A proxy that was killed leaves its addresses behind."""
     try:
         return (runtime / FILE).read_text().splitlines()
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []

@@ -205,7 +205,7 @@ def _contents(path: str) -> tuple[PathKind, bool]:
             return PathKind.OTHER, False
         with os.scandir(path) as entries:
             return PathKind.DIRECTORY, any(entry.name not in PLACEHOLDERS for entry in entries)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return PathKind.DIRECTORY, False
     except OSError:
         # A database typically closes its directory to other users.
@@ -217,7 +217,7 @@ def _is_as_created(path: str, modified_s: float) -> bool:
     try:
         # Python has no statx(2).
         created_s = float(subprocess.check_output(("stat", "--format=%.3W", path), env={"LC_ALL": "C"}, text=True))
-    except (OSError, subprocess.CalledProcessError, ValueError):
+    except OSError, subprocess.CalledProcessError, ValueError:
         return False
     # The `stat` of uutils prints whole seconds.
     rounding_s = 1 if created_s.is_integer() else 0

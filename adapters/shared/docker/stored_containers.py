@@ -51,5 +51,5 @@ def stored_container(directory: str, identity: str) -> DockerContainer | None:
     try:
         config, host = (json.loads((files / name).read_bytes()) for name in ("config.v2.json", "hostconfig.json"))
         return parse_container({**config, "Id": identity, "HostConfig": {**host}})
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return None

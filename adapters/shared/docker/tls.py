@@ -143,7 +143,7 @@ def _is_running_daemon(process: Path) -> bool:
     try:
         # The command line of a process that is exiting is empty.
         return (process / "comm").read_bytes().strip() == DAEMON.encode() and bool((process / "cmdline").read_bytes())
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return False
 
 

@@ -45,7 +45,7 @@ def _settings() -> Fields | None:
             return None
         file = _directory() / "config.json"
         settings = json.loads(file.read_bytes()) if file.exists() else {}
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # The client reports that.
         return None
     return settings if isinstance(settings, dict) else None

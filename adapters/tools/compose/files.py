@@ -217,7 +217,7 @@ def read_applied(project: str) -> Applied | None:
         applied = parse_applied(fields, fields)
         # Only the keys of a later version need YAML's own types, and parsing is slow.
         return parse_applied(fields, _document(path, guesses_types=True)[APPLIED_KEY]) if applied.unknown else applied
-    except (ComposeError, KeyError, TypeError, ValueError, AttributeError):
+    except ComposeError, KeyError, TypeError, ValueError, AttributeError:
         raise Failure(f"{path} is damaged: delete it, and repeat this command") from None
 
 
@@ -327,7 +327,7 @@ def _is_guard(path: Path) -> bool:
 def _only_scales_to_zero(path: Path) -> bool:
     try:
         return is_manual_placement(_document(path))
-    except (ComposeError, OSError):
+    except ComposeError, OSError:
         # Compose reports it.
         return False
 

@@ -31,7 +31,7 @@ def is_current(workspace: Workspace, services: Collection[str], situation: Situa
         return False
     try:
         remembered = last_start_file(project.name).read_bytes()
-    except (FileNotFoundError, PermissionError):
+    except FileNotFoundError, PermissionError:
         # Another user has run the command last.
         return False
     return remembered == _digest(workspace, services, situation.containers)

@@ -208,7 +208,7 @@ def _directory_of(project: str) -> str:
 
     try:
         applied = read_applied(project)
-    except (Failure, OSError):
+    except Failure, OSError:
         return ""
     return "" if applied is None else applied.directory
 

@@ -70,6 +70,6 @@ def _names(body: Body | None) -> list[str]:
         return []
     try:
         return zlib.decompressobj().decompress(body.names, LIST_SIZE_MAX).decode().split("\n")[:-1]
-    except (zlib.error, UnicodeDecodeError):
+    except zlib.error, UnicodeDecodeError:
         # Facts of previous incarnations come from other hosts, and a view must accept any facts.
         return []

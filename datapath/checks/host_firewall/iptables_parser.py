@@ -180,7 +180,7 @@ def _module_conditions(module: str, options: list[_Option]) -> Iterator[Conditio
 def _condition(option: _Option) -> Condition:
     try:
         condition = OPTIONS[option.name](option.value)
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return Opaque.UNSUPPORTED
     return Not(condition) if option.is_negated else condition
 

@@ -54,7 +54,7 @@ def match_conditions(left: Json, operator: str, right: Json, sets: Sets) -> tupl
         return (*implied, Opaque.VARIABLE)
     try:
         return (*implied, _comparison(left, operator, right, sets))
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return (*implied, Opaque.UNSUPPORTED)
 
 

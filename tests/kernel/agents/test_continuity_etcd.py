@@ -117,7 +117,7 @@ def is_healthy(lab: Lab, host: str, member_ip: str) -> bool:
         try:
             connection.request("GET", "/health")
             return json.loads(connection.getresponse().read()).get("health") == "true"
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         finally:
             connection.close()

@@ -58,7 +58,7 @@ async def serve(address: str, script: Script) -> None:
                 if response := script.response(query, is_tcp=True):
                     await asyncio.sleep(script.delay_s)
                     writer.write(len(response).to_bytes(2) + response)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             writer.close()
 
     if script.is_listening:

@@ -110,7 +110,7 @@ class _Transfer:
                 pass
             with suppress(BlockingIOError):
                 self.is_confirmed = self.is_confirmed or self._sender.recv(1) == CONFIRMATION
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             self.has_failed = True
 
     def _move_data(self) -> bool:

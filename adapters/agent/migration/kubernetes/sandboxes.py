@@ -53,6 +53,6 @@ def _cni_arguments(sandbox: str, ifname: str) -> dict[str, str]:
     for file in (file for cache in CACHES for file in node_path(cache).glob(f"*-{sandbox}-{ifname}")):
         try:
             return {str(name): str(value) for name, value in json.loads(file.read_bytes())["cniArgs"]}
-        except (OSError, ValueError, LookupError, TypeError):
+        except OSError, ValueError, LookupError, TypeError:
             continue
     return {}

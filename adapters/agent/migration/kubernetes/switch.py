@@ -288,7 +288,7 @@ async def _retry(action: Callable[[], T], timeout_s: float) -> T:
     while True:
         try:
             return action()
-        except (Failure, RouterError):
+        except Failure, RouterError:
             if time.monotonic() > until_s:
                 raise
         await asyncio.sleep(POLL_S)

@@ -124,7 +124,7 @@ def has_static_addresses(call: Call) -> bool:
     """Return whether a request specifies static addresses; False if it is malformed."""
     try:
         return any(_addresses(call, part(call.config, "runtimeConfig"), part(call.config, "ipam")))
-    except (CniError, ValueError, TypeError, KeyError, AttributeError):
+    except CniError, ValueError, TypeError, KeyError, AttributeError:
         return False
 
 

@@ -100,7 +100,7 @@ def read_network(directory: Path) -> dict[str, Any]:  # unvalidated user input
     try:
         network = json.loads((directory / NETWORK).read_bytes())
         return {**network, "plugins": [dict(plugin) for plugin in network["plugins"]]}
-    except (OSError, ValueError, LookupError, TypeError, RecursionError):
+    except OSError, ValueError, LookupError, TypeError, RecursionError:
         return {"plugins": []}
 
 
@@ -179,7 +179,7 @@ def _versions_of(plugin: Path) -> tuple[str, ...]:
             check=True,
         )
         return tuple(map(str, json.loads(result.stdout)["supportedVersions"]))
-    except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
+    except OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError:
         return ()
 
 

@@ -132,7 +132,7 @@ class DeclarationFiles:
         self.has_read_all = False
         try:
             names = sorted(os.listdir(self._directory))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             names = []
         except OSError as error:
             unreadable = f"cannot be read ({error.strerror})"

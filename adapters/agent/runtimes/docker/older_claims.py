@@ -25,7 +25,7 @@ def older_claims(declaration: Declaration, text: bytes) -> tuple[ClaimedService,
             ClaimedService(service, peer, storage=tuple(map(_text, applied["data"][service].get("storage", ()))))
             for service in here
         )
-    except (yaml.YAMLError, AttributeError, KeyError, TypeError, ValueError, RecursionError):
+    except yaml.YAMLError, AttributeError, KeyError, TypeError, ValueError, RecursionError:
         return ()
 
 

@@ -30,9 +30,9 @@ def sighting_of(path: str) -> Sighting | None:
         status = os.stat(path)
         has_files = _has_lasting_files(path) if stat.S_ISDIR(status.st_mode) else status.st_size > 0
         directory = _identity(path, status)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return Sighting(path, False)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return Sighting(path, has_files, inode=status.st_ino, directory=directory, is_in_ram=_is_in_ram(path))
 
@@ -56,7 +56,7 @@ def covered_directory(path: str, mounted: str, former: str) -> str:
         status = os.stat(mounted)
         directory = _identity(mounted, status)
         is_covered = former in (ANY_DIRECTORY, directory) and status.st_dev != os.stat(path).st_dev
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # The container has exited.
         return ""
     return directory if is_covered else ""
@@ -93,6 +93,6 @@ def _volume_options(name: str, docker_directory: str) -> dict[str, str]:
     try:
         stored = json.loads(Path(docker_directory, "volumes", name, "opts.json").read_bytes())
         return {"type": stored["MountType"], "o": stored["MountOpts"], "device": stored["MountDevice"]}
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         # A volume without options has no such file.
         return {}

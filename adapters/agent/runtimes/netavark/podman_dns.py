@@ -33,7 +33,7 @@ def user_dns_servers(plugin_pid: int, container: str) -> list[str]:
         with contextlib.closing(sqlite3.connect(uri, timeout=BUSY_TIMEOUT_S, uri=True)) as reader:
             (config,) = reader.execute("SELECT JSON FROM ContainerConfig WHERE ID = ?", (container,)).fetchone()
         return [str(ipaddress.ip_address(server)) for server in json.loads(config).get("dnsServer") or ()]
-    except (OSError, sqlite3.Error, ValueError, TypeError, AttributeError):
+    except OSError, sqlite3.Error, ValueError, TypeError, AttributeError:
         # The container then uses our server alone, which forwards to the host's servers.
         return []
 

@@ -67,7 +67,7 @@ class RecordFile:
             record: Record = codec_of(Record).typed(json.loads(self.path.read_bytes()))
         except FileNotFoundError:
             return None
-        except (PlainError, ValueError):
+        except PlainError, ValueError:
             raise Failure(f"{self.path} is damaged: delete it, and repeat this command") from None
         return record
 

@@ -50,7 +50,7 @@ def test_tcp_client_that_reads_no_responses_gets_backpressure(server: Server) ->
         try:
             while sent < 64 * 1024 * 1024:
                 sent += client.send(queries)
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             pass
         assert sent < 64 * 1024 * 1024
         assert is_healthy(server)
