@@ -28,7 +28,7 @@ FAILURES_SHOWN_MAX = 20
 """Number of failures whose scenarios are written and printed. The results file lists all of them."""
 
 
-Running = Generator[Finding | Lost, None, None]
+Running = Generator[Finding | Lost]
 """A stream of results. Closing it cancels the seeds that are still running."""
 
 

@@ -51,7 +51,7 @@ class Cluster:
         self._profile = profile
         self._task = task
 
-    def run(self, seeds: Iterable[int]) -> Generator[Finding | Lost, None, None]:
+    def run(self, seeds: Iterable[int]) -> Generator[Finding | Lost]:
         """Run seeds. Raises: EngineError."""
         client = self._connect()
         try:

@@ -62,7 +62,7 @@ class Workers:
         """Return the process ids of the running workers."""
         return tuple(worker.process.pid for worker in self._workers)
 
-    def run(self, seeds: Iterable[int]) -> Generator[Finding | Lost, None, None]:
+    def run(self, seeds: Iterable[int]) -> Generator[Finding | Lost]:
         """Run seeds. Raises: EngineError."""
         todo = iter(seeds)
         try:

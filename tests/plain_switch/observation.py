@@ -43,7 +43,7 @@ class Observation:
         return "; ".join(map(str, self.sightings)) or "nothing"
 
 
-Exchange = Generator[Observation, None, None]
+Exchange = Generator[Observation]
 """Sends a step's traffic, and then yields everything that was seen so far whenever it is asked."""
 
 

@@ -98,7 +98,7 @@ class ApiClient:
             query = {**query, "continue": str(following)}
         raise ApiError(f"{path} has more than {PAGES_MAX * PAGE_SIZE} objects")
 
-    async def watch(self, path: str, version: str, selector: str = "") -> AsyncGenerator[tuple[str, Json], None]:
+    async def watch(self, path: str, version: str, selector: str = "") -> AsyncGenerator[tuple[str, Json]]:
         """Yield the type and object of each change after a version, until the watch ends or is quiet. Raises: ApiError.
 
         The error's status is `GONE` if that version has expired; the caller must then list again.

@@ -105,7 +105,7 @@ class Disk:
         except tarfile.TarError as error:
             raise Failure(f"cannot {purpose}: {error}") from error
 
-    def read(self, storage: Storage) -> Generator[bytes, None, None]:
+    def read(self, storage: Storage) -> Generator[bytes]:
         """Yield an archive. The caller closes the generator."""
         job = Job(f"read the {storage}", f"{TAR} --create --sparse -C /v data", mounts=[self._mount(storage)])
         with piped(job, "rb") as pipe:
