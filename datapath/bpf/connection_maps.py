@@ -78,6 +78,6 @@ def _usage(map_fd: int, selector_at: int) -> Usage:
     by_time: Counter[int] = Counter()
     for keys, values in syscall.map_batches(map_fd, KEY.size, FLOW.size):
         is_connection = map(operator.not_, keys[SCOPE_BYTE :: KEY.size])
-        is_counted = map(operator.mul, values[selector_at :: FLOW.size], is_connection)
+        is_counted = map(operator.mul, values[selector_at :: FLOW.size], is_connection, strict=True)
         by_time.update(itertools.compress(memoryview(values).cast("I")[SEEN_AT::FLOW_WORDS], is_counted))
     return Usage(sum(count for seen, count in by_time.items() if seen >= since), syscall.map_shape(map_fd)[3])

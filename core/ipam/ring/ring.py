@@ -96,7 +96,7 @@ class RingView:
         """Replace all claims of a writer. O(its claims), and O(log of all claims) for each that has changed."""
         written = tuple(claims)
         before, old = self._claims_by_writer.get(writer, ()), self._layers_by_writer.get(writer, {})
-        if len(written) == len(before) and all(map(is_, written, before)):
+        if len(written) == len(before) and all(map(is_, written, before, strict=True)):
             return
         layers = {part: old.get(part) or _layer(writer, part[2]) for part in _parts_of(written)}
         for part, layer in old.items():

@@ -123,7 +123,7 @@ class FirewalledHost:
     def _passing(self, probes: Sequence[Callable[[float], None]], expected: list[bool]) -> list[bool]:
         with ThreadPoolExecutor() as pool:
             timeouts = (PASSED_S if should_pass else DROPPED_S for should_pass in expected)
-            errors = [future.exception() for future in list(map(pool.submit, probes, timeouts))]
+            errors = [future.exception() for future in list(map(pool.submit, probes, timeouts, strict=True))]
         assert all(error is None or isinstance(error, OSError) for error in errors), errors
         return [error is None for error in errors]
 

@@ -14,7 +14,7 @@ def is_excerpt(part: Any, whole: Any) -> bool:
     if isinstance(part, dict):
         return all(is_excerpt(value, whole[key]) for key, value in part.items())
     if isinstance(part, list):
-        return len(part) == len(whole) and all(map(is_excerpt, part, whole))
+        return len(part) == len(whole) and all(map(is_excerpt, part, whole, strict=True))
     return bool(part == whole)
 
 
