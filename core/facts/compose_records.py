@@ -3,8 +3,6 @@
 Importing the whole schema would take a sixth of that command's CPU time.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from core.facts.causes import Reason, reason_of
 from core.types import cidr_of
 
-Cidrs = tuple[str, ...]
+type Cidrs = tuple[str, ...]
 """Addresses with prefix lengths, as text that `cidr_of` can read."""
 
 
@@ -58,14 +58,14 @@ def _read_numbers(value: Any) -> tuple[int, ...] | None:
     return tuple(value) if isinstance(value, list | tuple) and all(isinstance(item, int) for item in value) else None
 
 
-READERS: dict[str, Callable[[Any], Any]] = {
-    "int": _read_int,
-    "str": _read_str,
-    "bool": _read_bool,
-    "bytes": lambda value: value if isinstance(value, bytes) else None,
-    "tuple[str, ...]": _read_texts,
-    "tuple[int, ...]": _read_numbers,
-    "Cidrs": _read_cidrs,
-    "Reason": _read_reason,
+READERS: dict[object, Callable[[Any], Any]] = {
+    int: _read_int,
+    str: _read_str,
+    bool: _read_bool,
+    bytes: lambda value: value if isinstance(value, bytes) else None,
+    tuple[str, ...]: _read_texts,
+    tuple[int, ...]: _read_numbers,
+    Cidrs: _read_cidrs,
+    Reason: _read_reason,
 }
-"""Readers by the annotation of a field."""
+"""Readers by the type of a field."""

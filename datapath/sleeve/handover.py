@@ -23,6 +23,7 @@ import select
 import signal
 import socket
 import struct
+from annotationlib import type_repr
 from dataclasses import dataclass, fields, replace
 from hashlib import blake2b
 from pathlib import Path
@@ -65,7 +66,8 @@ _SO_PEERCRED = 17
 
 
 def _fingerprint() -> str:
-    schema = [(kind.__name__, [(item.name, item.type) for item in fields(kind)]) for kind in (Place, SetTunnel, Way)]
+    messages = (Place, SetTunnel, Way)
+    schema = [(kind.__name__, [(item.name, type_repr(item.type)) for item in fields(kind)]) for kind in messages]
     return "1/" + blake2b(repr(schema).encode(), digest_size=6).hexdigest()
 
 

@@ -7,12 +7,10 @@ An interrupted campaign may leave a partial line at the end of its file. Resumin
 Any other invalid line is reported with its file name and line number, and the file is left unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import MISSING, asdict, dataclass, fields
 from functools import cache
 from hashlib import blake2b
@@ -137,8 +135,8 @@ def result_of(line: str) -> Result:
     for field in fields(Result):
         if field.name not in record and field.default is MISSING:
             raise ResultError(f"field '{field.name}': missing")
-        if not _KINDS[str(field.type)](record.get(field.name, field.default)):
-            raise ResultError(f"field '{field.name}': expected {_NAMES[str(field.type)]}")
+        if not _KINDS[field.type](record.get(field.name, field.default)):
+            raise ResultError(f"field '{field.name}': expected {_NAMES[field.type]}")
     for name in record:
         if name not in Result.__dataclass_fields__:
             raise ResultError(f"field '{name}': unknown")
@@ -153,8 +151,12 @@ def _is_counts(value: object) -> bool:
     return isinstance(value, dict) and all(_is_number(count) for count in value.values())
 
 
-_KINDS = {"int": _is_number, "str": lambda value: isinstance(value, str), "dict[str, int]": _is_counts}
-_NAMES = {"int": "a number", "str": "a string", "dict[str, int]": "an object of numbers"}
+_KINDS: dict[object, Callable[[object], bool]] = {
+    int: _is_number,
+    str: lambda value: isinstance(value, str),
+    dict[str, int]: _is_counts,
+}
+_NAMES: dict[object, str] = {int: "a number", str: "a string", dict[str, int]: "an object of numbers"}
 
 
 def text_of(finding: Finding) -> str:

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 
 from core.facts import keys
 from core.facts.causes import Reason, reason_of
+from core.facts.fields import Cidrs
 from core.facts.types import (
     KINDS,
     NAMES,
@@ -186,15 +187,15 @@ TEXTS = (
     POLICY.replace('{"app": "web"}', '"web"'),
     POLICY.replace("networking.k8s.io/v1", "policy.networking.k8s.io/v1alpha2").replace('"N', '"ClusterN'),
 )
-EDGE_VALUES: dict[str, tuple[object, ...]] = {
-    "int": (-(1 << 63), -1, 0, 33, 129, 65_536, 1 << 62, 1 << 63, (1 << 128) - 1, 1 << 128, (1 << 136) - 1),
-    "str": TEXTS,
-    "bool": (True, False),
-    "bytes": (b"", b"\xc1", KEPT),
-    "tuple[str, ...]": ((), *((text,) for text in TEXTS), TEXTS),
-    "tuple[int, ...]": ((), (-1,), (1 << 63, 1, 1)),
+EDGE_VALUES: dict[object, tuple[object, ...]] = {
+    int: (-(1 << 63), -1, 0, 33, 129, 65_536, 1 << 62, 1 << 63, (1 << 128) - 1, 1 << 128, (1 << 136) - 1),
+    str: TEXTS,
+    bool: (True, False),
+    bytes: (b"", b"\xc1", KEPT),
+    tuple[str, ...]: ((), *((text,) for text in TEXTS), TEXTS),
+    tuple[int, ...]: ((), (-1,), (1 << 63, 1, 1)),
 }
-TYPE_ALIASES = {"Cidrs": "tuple[str, ...]", "Reason": "str"}
+TYPE_ALIASES = {Cidrs: tuple[str, ...], Reason: str}
 """For each other field type, the entry of `EDGE_VALUES` that supplies its values."""
 UNEXPECTED_KEYS = ("x", "att/", "att/x", "ring/", "link/", "dns/", "ip/", "svc/", "peer/self", "id/self", "a/b/c/d/e")
 
@@ -207,7 +208,7 @@ def variants(kind: type[Body]) -> Iterator[Change]:
     for unexpected_key in UNEXPECTED_KEYS:
         yield change_of(unexpected_key, kind, values)
     for field in fields(kind):
-        for value in EDGE_VALUES[TYPE_ALIASES.get(str(field.type), str(field.type))]:
+        for value in EDGE_VALUES[TYPE_ALIASES.get(field.type, field.type)]:
             yield change_of(key, kind, {**values, field.name: value})
 
 

@@ -114,3 +114,8 @@ def test_handover_finds_nothing_without_a_running_worker_and_its_socket_is_priva
     listener = handover.open_listener(str(tmp_path))
     assert (tmp_path / handover.NAME).stat().st_mode & 0o777 == 0o600
     listener.close()
+
+
+def test_the_format_is_that_of_the_previous_release() -> None:
+    """With another format, an upgrade kills the old worker, and frames are lost until the tunnels are recreated."""
+    assert handover.FORMAT == "1/48490e1eca7d"

@@ -22,7 +22,8 @@ from core.events import (
     RemovePeers,
 )
 from core.facts import types
-from core.facts.causes import reason_of
+from core.facts.causes import Reason, reason_of
+from core.facts.fields import Cidrs
 from core.facts.types import RingClaim
 from core.kernel.objects import Done, NextHop, Op, Refused, RetryLater, Verb
 from core.protocol.messages import Deltas, Heartbeat, Routed, SpaceAsk, SpaceRefused
@@ -134,9 +135,9 @@ def test_facts_are_described_in_readable_sentences(change: Change, expected: str
 
 
 def body_of(kind: type[Any]) -> Any:
-    values: dict[str, Any] = {"int": 1, "str": "word", "bool": True, "tuple[str, ...]": ("a",), "tuple[int, ...]": (1,)}
-    values |= {"Cidrs": ("10.32.0.1/12",), "Reason": reason_of("word"), "bytes": b""}
-    return kind(**{field.name: values[str(field.type)] for field in fields(kind)})
+    values: dict[object, Any] = {int: 1, str: "word", bool: True, tuple[str, ...]: ("a",), tuple[int, ...]: (1,)}
+    values |= {Cidrs: ("10.32.0.1/12",), Reason: reason_of("word"), bytes: b""}
+    return kind(**{field.name: values[field.type] for field in fields(kind)})
 
 
 @pytest.mark.parametrize("kind", types.KINDS.values())
