@@ -9,8 +9,6 @@ instead of a day, so that the stores stay small enough to simulate. Two days aft
 bytes for each purged host.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 import time

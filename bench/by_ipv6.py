@@ -7,8 +7,6 @@ overlay. `cost.c` measures the CPU time per 64-byte UDP datagram and per KiB of 
 cost, and the median of its per-round ratio to the baseline.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

@@ -7,8 +7,6 @@ The measurement is made on an empty host, and again after adding 100 containers.
 `containernetworking-plugins`, which contains `bridge`, is not installed.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -8,8 +8,6 @@ baseline stops the container, runs `tar | ssh tar` as root, syncs, and starts th
 The downtime in `docs/reference/figures.md` is the median of three rounds. The largest process took 52 MB for 2 GB.
 """
 
-from __future__ import annotations
-
 import json
 import statistics
 import subprocess

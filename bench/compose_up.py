@@ -9,8 +9,6 @@ A run that changes nothing took 2.7 times the CPU time of Compose with 3 service
 of `docs/reference/figures.md`.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import statistics

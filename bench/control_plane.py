@@ -10,8 +10,6 @@ CPU times include all of a host's processes, and the programs that they run. If 
 form a network is about half of their total CPU time.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -6,8 +6,6 @@ Covered and uncovered containers start in turn on one host. A policy that allows
 server is on the host, so all traffic takes Docker's gateway bridge.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -4,8 +4,6 @@ No hosts or containers are started. The data consists of the replicated records 
 would hold: peers, links, addresses, interfaces and DNS names.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -7,8 +7,6 @@ After each change, Traefik lists the containers and then inspects every one, so 
 With version 0.16, the socket's process took 27 MB for 1,000 containers.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

@@ -6,8 +6,6 @@ Two hosts start containers in turn. The baseline runs without the relay, or with
 earlier release. Each container looks up a name in its first instruction, which fails if the relay comes too late.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import socket

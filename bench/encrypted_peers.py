@@ -3,8 +3,6 @@
 Each has the layout and MTU that its users would have. `like_a_docker_host` makes the hosts of any network alike.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@
 Each is measured with little to check and with much, in one network namespace.
 """
 
-from __future__ import annotations
-
 import contextlib
 import resource
 import socket

@@ -6,8 +6,6 @@ A client outside the overlay sends one TCP stream to a port of one host, which f
 Only the export that is being measured exists, so the rules of one do not slow down the other.
 """
 
-from __future__ import annotations
-
 import statistics
 
 from bench.docker_dns import WEAVE, Host

@@ -5,8 +5,6 @@ rounds. Samples are compared only within a round, because background load on a s
 affects the samples of one round about equally.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

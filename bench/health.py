@@ -3,8 +3,6 @@
 python -m bench.health
 """
 
-from __future__ import annotations
-
 import socket
 import statistics
 import time

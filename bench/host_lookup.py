@@ -8,8 +8,6 @@ With version 0.18.0, on the machine of `docs/reference/figures.md`, a lookup thr
 against 0.11 ms in a container. For A and AAAA together, it took 0.48 ms against 0.14 ms.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import tempfile

@@ -7,8 +7,6 @@ process, so it does not depend on that sharing. The targets per host are 10 kB/s
 50 kB/s and 1 % with 100 hosts.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -5,8 +5,6 @@ boots. DIRECTORY contains the compiled `busy_time`, and receives `counts.json`. 
 their kernel workers and agents.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import statistics

@@ -12,8 +12,6 @@ export, an outbound connection and the overlay with a policy. The figures are me
 12 for `docker run`, and vary by about 5% between runs.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@ without a bridge or containers, which favours it. Both networks encrypt in kerne
 throughput and latency, not their CPU cost per packet.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import tempfile

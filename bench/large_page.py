@@ -7,8 +7,6 @@ The data is the synthetic network of the web UI's tests. The frame rate drops on
 more reliable result.
 """
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import sys

@@ -4,8 +4,6 @@
 peer that connects to the agent and sends it those records over the gossip protocol.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from hashlib import sha256

@@ -8,8 +8,6 @@ needs root and more than 32 hosts. All hosts share this machine's ARP table, so 
 be at least HOSTS squared. `bench.control_plane` measures the CPU time of joins and stalls.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -15,8 +15,6 @@ The upper limit of about 60,000 containers is calculated: the eBPF maps hold 65,
 receive all facts within 64 MiB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

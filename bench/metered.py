@@ -11,8 +11,6 @@ attempts, and one with a peer that stays down less than 100 MB. Ordinary dials o
 with IPv6.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import time

@@ -6,8 +6,6 @@ The hosts share one plain bridge. The stream runs between their containers throu
 themselves as the baseline. On veth pairs, the kernel does the work of all hosts in the sending thread.
 """
 
-from __future__ import annotations
-
 import socket
 import statistics
 import struct

@@ -6,8 +6,6 @@ It compares TCP throughput between the hosts and the time to start a container, 
 per start depends on the number of networks.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Iterator, Mapping

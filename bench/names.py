@@ -7,8 +7,6 @@ test compares the two servers. dnsperf runs on the same machine and needs more C
 too low unless two cores are free.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

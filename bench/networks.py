@@ -12,8 +12,6 @@ The last two also have an encrypted variant, with the prefix `sealed`. Hosts and
 the weavenet hosts run real agents.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -10,8 +10,6 @@ The agent limits itself to 1.5% of one core for updating the map while the web U
 stay within this limit, it pauses for a minute after each second of work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

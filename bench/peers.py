@@ -7,8 +7,6 @@ Docker's overlay driver uses kernel VXLAN between the two daemons of a swarm.
 The programs are taken from `PATH`, and their versions are printed. A missing program is reported and skipped.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

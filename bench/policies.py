@@ -7,8 +7,6 @@ measured between containers on one host, and across two hosts. The configuration
 several rounds, and are compared only within a round, so that background load affects them equally.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import sys

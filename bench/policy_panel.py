@@ -9,8 +9,6 @@ With 500 containers and 250 policies, the panels took 0.45 to 0.7 s of CPU time 
 machine. The next update of the map then waits for 30 to 45 s.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import random

@@ -6,8 +6,6 @@ The network has 30,000 Compose containers unless the argument says otherwise, a 
 for every 30, in 100 namespaces. Each container publishes a port, and depends on another service.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import random

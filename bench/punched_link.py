@@ -9,8 +9,6 @@ With version 0.16, on the machine of `docs/reference/figures.md`, the punched li
 rounds.
 """
 
-from __future__ import annotations
-
 import statistics
 import time
 

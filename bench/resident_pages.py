@@ -4,8 +4,6 @@ The proportional set size would divide the pages of Python and its libraries amo
 including those of its other simulated hosts. Source: Linux's Documentation/admin-guide/mm/pagemap.rst.
 """
 
-from __future__ import annotations
-
 import array
 import mmap
 import os

@@ -7,8 +7,6 @@ networks use br_netfilter, which the bridge needs to translate the replies. The 
 On an aged bridge, the entry for the server's MAC address has expired, as it has five minutes after its last broadcast.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """With `WEAVE_BENCH_SMALLEST=1`, benchmarks run at their smallest size. That shows only that they still work."""
 
-from __future__ import annotations
-
 import os
 from typing import TypeVar
 

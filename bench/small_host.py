@@ -10,8 +10,6 @@ MiB, Docker plugin 25, Docker proxy 25, DNS server 21, and sleeve 21. Most of th
 exclude the file system's own journal.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import tempfile

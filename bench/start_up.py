@@ -10,8 +10,6 @@ With version 0.16, on the machine of `docs/reference/figures.md`, an idle host w
 one core.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import statistics

@@ -4,8 +4,6 @@ Each host is a network namespace, and all are connected to one bridge (the switc
 for comparison, Weave Net's router.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

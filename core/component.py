@@ -9,8 +9,6 @@ effects (requests for I/O) through the `Context`. A component receives its depen
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.kernel.objects import KernelObject

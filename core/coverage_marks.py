@@ -7,8 +7,6 @@ never reaches are exempt (`sim/explore/coverage.py`).
 Source: FoundationDB's CODE_PROBE; TigerBeetle's marks.
 """
 
-from __future__ import annotations
-
 MARKS = frozenset(
     (
         "attachments.disk-failed",

@@ -4,8 +4,6 @@ There are three kinds of error. A bug fails an assertion, which is never caught.
 value. A protocol violation raises `PeerFault` during decoding, and the transport closes the connection.
 """
 
-from __future__ import annotations
-
 
 class PeerFault(Exception):
     """Data from a peer violates the protocol. The message names the violated rule."""

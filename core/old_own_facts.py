@@ -8,8 +8,6 @@ read through `core.facts.old_records`.
     0.8.0           An invitation did not name its password.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.context import Context

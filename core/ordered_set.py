@@ -4,8 +4,6 @@ The order of a built-in `set` depends on hashes, which differ between processes,
 of the simulator differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TypeVar
 

@@ -4,8 +4,6 @@ The same rule protects connections, exposed subnets, forwarding and metrics. The
 copy of this file, so it may import only the standard library.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Mapping
 from functools import lru_cache

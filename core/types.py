@@ -4,8 +4,6 @@ IP addresses are 128-bit integers. IPv4 addresses use the mapped form of RFC 429
 integer range covers both families and data structures do not need to distinguish them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ The store updates its digest incrementally whenever a stream changes, in constan
 Source: Dynamo's anti-entropy trees (DeCandia et al., 2007), reduced to two levels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from hashlib import blake2b

@@ -7,8 +7,6 @@ host writes its facts to disk before it publishes them, and starts a new incarna
 Source: Scuttlebutt reconciliation (van Renesse et al., 2008); the chitchat gossip library.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from hashlib import blake2b
 from typing import NamedTuple

@@ -5,8 +5,6 @@ the order or repetition of assignments. All hosts therefore derive the same owne
 without coordination (`core/ipam`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 

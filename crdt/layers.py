@@ -5,8 +5,6 @@ and the layers are grouped by owner. Unlike `intervals.IntervalMap`, it keeps th
 be removed again. The result does not depend on the order of changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Generic, TypeVar

@@ -16,8 +16,6 @@ its own write once another write has seen it and everything before it.
 Source: the multi-value register (Shapiro et al., 2011); hybrid logical clocks (Kulkarni et al., 2014).
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 A stored record without a history reads as a write that has seen every lower revision.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from crdt.register import SEEN_MAX, Write

@@ -4,8 +4,6 @@ Nothing here creates an ID, so a write that has seen the original also replaces 
 conflict survives restarts.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from crdt.register import Register, Write

@@ -1,7 +1,5 @@
 """Notices when a container whose policies cover all interfaces gets another veth pair, for `datapath.monitor`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP

@@ -1,7 +1,5 @@
 """Detects the CPU features that decide which cipher ESP and the sleeve use."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 CPU_INFO = Path("/proc/cpuinfo")

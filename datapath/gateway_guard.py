@@ -14,8 +14,6 @@ router advertisements are dropped. A port that the agent has not seen yet cannot
 the agent has seen it, its own address is not protected, and it can forge the source of IPv4 packets.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

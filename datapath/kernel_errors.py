@@ -5,8 +5,6 @@ retried; it never terminates the agent. Errors that can only be our own bugs, su
 not caught.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

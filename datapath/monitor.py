@@ -7,8 +7,6 @@ subscribes to rtnetlink, nftables and XFRM notifications, and filters out those 
 The legacy iptables backend sends no notifications, so it is polled instead (`iptables_accept.legacy_fingerprint`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

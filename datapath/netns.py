@@ -4,8 +4,6 @@
 milliseconds on a busy machine. A socket stays in the namespace in which it was opened.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Attaches classic BPF programs to sockets. Source: the kernel's Documentation/networking/filter.rst."""
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct

@@ -5,8 +5,6 @@ DNS between containers, forwarding while an agent is killed and restarted, and r
 prints ✓ or ✗. The exit status is 0 only if all checks pass and the cleanup leaves nothing behind.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

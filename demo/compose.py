@@ -4,8 +4,6 @@ It shows each `weave lab` command that a user would type, and checks each result
 machine's busybox, so no registry is needed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

@@ -3,8 +3,6 @@
 That kernel is an ordinary process, so it needs no capabilities. It shares this machine's files.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 import tempfile

@@ -1,7 +1,5 @@
 """`make play`: starts the three hosts of the demo, leaves them running, and prints commands to try."""
 
-from __future__ import annotations
-
 import sys
 
 from adapters.tools.lab.file import LabError, load, renamed

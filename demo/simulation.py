@@ -4,8 +4,6 @@ The simulator runs the agent's real decision logic in virtual time, so this need
 Every table shows the state of the simulated hosts at that moment.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

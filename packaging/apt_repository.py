@@ -6,8 +6,6 @@ depends only on the packages and on `SOURCE_DATE_EPOCH`. Signing `Release` is le
 Source: https://wiki.debian.org/DebianRepository/Format#Flat_Repository_Format
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

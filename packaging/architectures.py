@@ -1,7 +1,5 @@
 """The CPU architectures for which a release is built. A machine of either one builds the files of both."""
 
-from __future__ import annotations
-
 import platform
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ directory serves every version in `PYTHONS`, because extension modules have the 
 other files are identical. Dependencies are pinned to the versions in this environment, with which the tests ran.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import os

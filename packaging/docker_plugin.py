@@ -5,8 +5,6 @@ have the same names as in Weave Net. Host directories are mounted non-recursivel
 keep submounts alive after the host has unmounted them.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import shutil

@@ -4,8 +4,6 @@ The image has two reproducible layers, which are cached by their inputs: the Deb
 Concurrent builds are serialised. The script `weave`, which installs the image on a host, is written next to it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import io

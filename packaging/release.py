@@ -4,8 +4,6 @@ The build is reproducible: the files depend only on the commit and on the packag
 directory is also a flat apt repository.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -6,8 +6,6 @@ result is reproducible: sorted names, no timestamps, and unchecked hash-based by
 the tree, so the rest works for any architecture without emulation.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 import shutil

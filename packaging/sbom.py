@@ -4,8 +4,6 @@ Debian publishes vulnerabilities by source package, so each Debian component als
 `upstream` qualifier of the package URL, and Trivy reads its own properties.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import uuid

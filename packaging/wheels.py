@@ -1,7 +1,5 @@
 """Downloads and unpacks the wheels of the Python dependencies, for any architecture and Python version."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

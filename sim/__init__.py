@@ -46,8 +46,6 @@ The limits that the tutorial lists are covered as follows:
 - Size and time: `bench/`, and `make endurance`.
 """
 
-from __future__ import annotations
-
 from sim import actions as actions
 from sim.explore.campaign import Campaign as Campaign
 from sim.explore.campaign import explore as explore

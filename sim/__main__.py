@@ -1,7 +1,5 @@
 """`python -m sim` runs `weave sim` from a checkout, without installing it."""
 
-from __future__ import annotations
-
 import sys
 
 from sim.cli import main

@@ -4,8 +4,6 @@ An invalid argument or file is reported in one line. The exit status is 1 for er
 invariant. Ctrl-C keeps the results so far.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

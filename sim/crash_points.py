@@ -10,8 +10,6 @@ small scenario can therefore be run once per point, instead of relying on a rand
 The points range from the host's first event to the end of faults.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from dataclasses import replace

@@ -4,8 +4,6 @@ All hosts are launched without `--ipalloc-init`. Each run plays one short histor
 same address, or a request could wait needlessly. Few runs have kernels, so the profile is cheap.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from enum import Enum

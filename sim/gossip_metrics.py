@@ -4,8 +4,6 @@ Duplicates and delay are measured by following test writes from host to host. A 
 a container with a unique name, which makes the resulting replicated record easy to recognise.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Sequence
 

@@ -8,8 +8,6 @@ This simulation takes shortcuts to save memory and time. The main simulator, `si
 all invariants, but runs only a few hosts.
 """
 
-from __future__ import annotations
-
 import gc
 import random
 from collections.abc import Callable, Sequence

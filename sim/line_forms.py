@@ -4,8 +4,6 @@ A form describes the lines that `sim.checks.expectations` can produce. It may al
 fewer. The pattern is run over the form as a nondeterministic automaton, whose states are positions in the pattern.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection
 from dataclasses import dataclass

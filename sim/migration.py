@@ -9,8 +9,6 @@ addresses and interfaces. At the end, it checks that no address range is still r
 it with fresh random seeds.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

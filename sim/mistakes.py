@@ -6,8 +6,6 @@ one that can never apply, such as the detach of a mistyped container. `sim.run.p
 An expectation that can never match is only a warning in those, because earlier versions have accepted it.
 """
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import fields

@@ -5,8 +5,6 @@ module only reads the world, so it never changes a run. It looks at less than th
 same facts and have routes to each other, and no request is waiting without a reason.
 """
 
-from __future__ import annotations
-
 from core.replica import Replica
 from sim.checks.address_requests import AddressRequestChecks
 from sim.simulation import Simulation

@@ -8,8 +8,6 @@ Files may be edited by hand or come from other versions, so every field is valid
      "expect": [{"at_ms": 60000, "hosts": [1], "part": "pending", "shows": "web 10.32.0.0/24: … unreachable"}]}
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import fields, is_dataclass, replace

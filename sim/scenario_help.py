@@ -1,7 +1,5 @@
 """Lists what a scenario can contain, for `weave sim --help-scenarios`. The text comes from the docstrings."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import textwrap

@@ -4,8 +4,6 @@ This module knows no specific action (simulated request or fault). It finds numb
 type, so new actions shrink without changes here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import MISSING, fields, is_dataclass, replace

@@ -4,8 +4,6 @@ Each failing run of such a scenario waits for the whole deadline of convergence.
 and only its result is confirmed with the real one. `weave sim shrink` and the search for mutants call this module.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from dataclasses import replace

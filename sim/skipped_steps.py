@@ -3,8 +3,6 @@
 The rules cover the preconditions that many steps share. For any other, the reason is what that kind of step requires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from sim import actions as do

@@ -1,7 +1,5 @@
 """Settings for all tests, and the option that selects the tests of a `make` target."""
 
-from __future__ import annotations
-
 import faulthandler
 import gc
 import sys

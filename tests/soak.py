@@ -4,8 +4,6 @@ The profile `swarm` gets half of the time, and the others share the rest. The fi
 scenario of each failing seed is written to `build/soak`.
 """
 
-from __future__ import annotations
-
 import argparse
 import math
 import os

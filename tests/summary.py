@@ -4,8 +4,6 @@
 passes only in the second run is flaky. The exit status is 1 if a failed test did not pass there.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterator

@@ -11,8 +11,6 @@ A test belongs to the target of its directory, unless it or its file has a marke
 A test's marker overrides that of its file. If a test and its parameters have several, the last in this list applies.
 """
 
-from __future__ import annotations
-
 import pytest
 
 MARKERS = {"quick": "test", "system": "test-system", "nightly": "test-compatibility"}

@@ -4,8 +4,6 @@ The `weave` CLI executes this program for the subcommands below. By then it has 
 that does not need the agent's code, and removed the password from the command line.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import gc
 import pkgutil

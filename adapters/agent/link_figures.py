@@ -3,8 +3,6 @@
 Both are read only when a status is requested, so an idle host does no work for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence

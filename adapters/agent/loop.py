@@ -12,8 +12,6 @@ A bug in the replica, or in a module that the replica cannot work without, termi
 recovers from the journal. Any other exception costs only its job (`adapters/shared/jobs.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections import deque

@@ -8,8 +8,6 @@ Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`
 for the agent's state machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """Sends requests from the agent's asyncio tasks to its state machine (`core.replica`), and awaits the replies."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ Options may stand anywhere, and a value follows its option or an equals sign. Ev
 mistake. An adapter from that table to argparse would be nearly as long, and argparse refuses a value such as `-v`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from adapters.command.common import UsageError

@@ -3,8 +3,6 @@
 The first two inspect this host's bridges. `attach-bridge` asks the agent to connect another bridge to weavenet's.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 Results go to standard output, and messages to standard error.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 A command must finish within 100 ms, so asyncio, aiohttp and the code of other commands are imported only where needed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

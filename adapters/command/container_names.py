@@ -6,8 +6,6 @@ other hosts, are shown by their DNS names.
 Every command imports this module at startup, so slow imports are deferred until there is an ID to replace.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

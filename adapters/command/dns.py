@@ -4,8 +4,6 @@ Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `-
 `dns-lookup` accepts `--wait` and `--project`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

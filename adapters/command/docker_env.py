@@ -4,8 +4,6 @@ The proxy is weavenet's Docker API proxy: it forwards requests to the Docker dae
 are started through it to the overlay network.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

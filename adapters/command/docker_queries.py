@@ -5,8 +5,6 @@ Over TCP, it uses TLS if DOCKER_CLIENT_ARGS, DOCKER_TLS_VERIFY or DOCKER_TLS ena
 the asynchronous client in `adapters/shared/docker/client.py`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

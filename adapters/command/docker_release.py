@@ -3,8 +3,6 @@
 Once it has stopped, Docker waits 45 seconds for it whenever such a container or network is removed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from urllib.parse import quote

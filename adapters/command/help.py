@@ -3,8 +3,6 @@
 It is imported only for help and usage errors, because `weave` must start quickly. `table.py` has the texts.
 """
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Mapping
 

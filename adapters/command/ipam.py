@@ -8,8 +8,6 @@ to a process ID, a network namespace or a Docker container, and releases the add
 holder cannot be identified, the address is kept until the user passes the holder name as an argument.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 Each function takes the command's arguments, prints its own output, and returns the exit status.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

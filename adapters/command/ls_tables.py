@@ -1,7 +1,5 @@
 """Formats `weave ls` for a terminal: tables of hosts, projects and containers, and the problems."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from adapters.command.host_list import LOCKED, Item, admitted_by, kind_of, named_networks

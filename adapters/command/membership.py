@@ -3,8 +3,6 @@
 `weave invite` needs the password, and is in `adapters/command/launch/join_commands.py`.
 """
 
-from __future__ import annotations
-
 from adapters.command.arguments import Arguments
 from adapters.command.common import request_or_fail
 

@@ -1,7 +1,5 @@
 """The commands `weave prime`, `connect`, `forget` and `rmpeer`, which manage this host's peers."""
 
-from __future__ import annotations
-
 import sys
 
 from adapters.command import previews

@@ -1,7 +1,5 @@
 """Reads a file of policies for `weave policy apply`: YAML or JSON."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path

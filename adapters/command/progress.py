@@ -1,7 +1,5 @@
 """Prints to standard error what `weave attach` is waiting for, while the agent has not responded."""
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

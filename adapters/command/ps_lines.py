@@ -1,7 +1,5 @@
 """Formats the output of `weave ps`, which lists the interfaces and addresses of containers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from adapters.shared.container_ids import DOCKER_ID

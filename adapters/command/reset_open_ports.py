@@ -3,8 +3,6 @@
 Containers that are only on the plugin's networks do not count: the reset disconnects them, which closes their ports.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Prints what `weave reset` affects: the agent's preview, and what only this host's files and Docker know."""
 
-from __future__ import annotations
-
 import sys
 
 from adapters.command import docker_release, previews, tool_hooks

@@ -1,7 +1,5 @@
 """Asks the agent, before `weave reset`, what depends on this host: the routes between other hosts, and services."""
 
-from __future__ import annotations
-
 from adapters.command.common import control_socket
 from adapters.shared.agent_client import AgentError, query
 

@@ -4,8 +4,6 @@
 print. Human-readable output shows container names instead of IDs.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

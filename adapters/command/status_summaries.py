@@ -1,7 +1,5 @@
 """Summarises long output of `weave status connections` and `peers` on terminals. Pipes get the full output."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

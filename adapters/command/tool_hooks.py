@@ -4,8 +4,6 @@ These commands belong to the network, and so import no tool themselves. This fil
 a tool only when its hook is called.
 """
 
-from __future__ import annotations
-
 
 def prepare_for_plugin(docker: str) -> None:
     """Create the directory that `weave compose-up` needs on a host with the Docker plugin. Never fails."""

@@ -5,8 +5,6 @@ agent, and serves the last list that it has received. It accepts no client befor
 holds them, or the previous process serves them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

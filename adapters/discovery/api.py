@@ -4,8 +4,6 @@ All containers appear to run on one Docker host. Source: Docker Engine API 1.44;
 Prometheus 2.42 and caddy-docker-proxy.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -4,8 +4,6 @@ When there are too many connections, the one that has been idle longest is close
 cannot lock out the others. Clients reconnect by themselves, and list the containers again when their event stream ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

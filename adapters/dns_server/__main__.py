@@ -5,8 +5,6 @@ parameters of its control socket (`adapters/shared/children/control_socket.py`),
 SETUP, as in tests, the process exits when the connection is closed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import encodings.idna  # noqa: F401  # sockets load it late, when this process may no longer read Python's files
 import gc

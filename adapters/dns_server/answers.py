@@ -10,8 +10,6 @@ None, and the worker passes them to `slow_path.py` or to upstream servers.
 The ancestors of a name such as `_http._tcp.web` exist as empty non-terminals (RFC 8020).
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 import struct

@@ -5,8 +5,6 @@ client. Further ones wait here for a response to those. In a forwarding loop, ea
 so the loop stops here, and unwinds when the waiting query expires.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar

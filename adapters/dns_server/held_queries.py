@@ -4,8 +4,6 @@ Resolvers cache NXDOMAIN, and applications give up on it. A query is therefore h
 gets SERVFAIL if that takes too long.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple

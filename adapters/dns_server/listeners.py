@@ -5,8 +5,6 @@ another, both processes have the same sockets. This process therefore reads quer
 and `end`, and leaves them to the other process at all other times.
 """
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 `answers.py` fills the index, and `core.dns.resolution` reads it. Names that are the same for all are not stored.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

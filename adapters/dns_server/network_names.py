@@ -4,8 +4,6 @@ They are kept apart from the zone, so that `web.dev` stays a public name for all
 index, and `core.dns.resolution` reads it. Each name is in lower case, and ends with its network's label.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 from core.dns.answer_types import Membership

@@ -4,8 +4,6 @@ The agent sends the sockets, and the event loop (`worker.py`) answers the querie
 the only descriptors, so a container's queries are diverted exactly as long as it runs.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -4,8 +4,6 @@ The event loop (`worker.py`) calls one method for each kind of socket. Each retu
 None if it follows later through `Client.reply`.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from adapters.dns_server.answers import Table

@@ -7,8 +7,6 @@ The event loop (`worker.py`) calls `reply_to`, which distinguishes three cases:
 - A query for an external name is left to the caller, which forwards it to an upstream server.
 """
 
-from __future__ import annotations
-
 from dnslib import CLASS, QTYPE, DNSRecord
 
 from adapters.dns_server.answers import Table

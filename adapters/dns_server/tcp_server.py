@@ -6,8 +6,6 @@ connection limit, the least recently active one is. Reading pauses while a clien
 (backpressure).
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

@@ -7,8 +7,6 @@ re-encoded, so unknown types and name compression stay intact.
 Source: RFC 1035 §4.1.1, RFC 2181 §9, RFC 6891 §7.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

@@ -7,8 +7,6 @@ A batch is one buffer with slots of equal size. Each response overwrites its que
 buffers and addresses, and the kernel structures are initialised only once.
 """
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct

@@ -28,8 +28,6 @@ SERVFAIL after 1.5 to 3 seconds, or later through a relay. Beyond `SAME_QUESTION
 does the oldest query at `IN_FLIGHT_MAX`.
 """
 
-from __future__ import annotations
-
 import select
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator

@@ -4,8 +4,6 @@ To resist spoofing (RFC 5452), each exchange has a random message ID, and `upstr
 port. Responses that do not match the server, the ID and the question are ignored.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import select

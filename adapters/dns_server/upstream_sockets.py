@@ -1,7 +1,5 @@
 """Provides the sockets over which `upstream.py` forwards queries: the host's, or those in a container's namespace."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -6,8 +6,6 @@ for any letter case of that name. Messages that need full parsing go to dnslib (
 Source: RFC 1035 §3, §4; RFC 2782 for SRV; RFC 6891 for OPT.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from functools import lru_cache

@@ -9,8 +9,6 @@ Ordinary queries for our own names take the fast path (`answers.py`). All others
 container's relay (`relays.py`), go to `resolver.py`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

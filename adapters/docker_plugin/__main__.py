@@ -6,8 +6,6 @@ its control socket, standard input is the connection to the agent, and the proce
 and exits on a signal.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import signal

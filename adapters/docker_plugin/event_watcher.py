@@ -10,8 +10,6 @@ Docker may hold locks while it waits for a response from the plugin. During that
 queries that take no lock, because any other query would block.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Mapping

@@ -8,8 +8,6 @@ Docker does not record a `docker stop` of a container that is already down, so o
 reliably prevents a retry. What it does record is imprecise, so a container that is skipped for it is still reported.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -6,8 +6,6 @@ earlier, and only if defaults would be lost, because the bridge makes the kernel
 (`datapath/checks/bridged_guests.py`). `adapters/shared/docker/gateway_bridge.py` has the rules.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ starts the process. It no longer recognises a repaired line, so that line is als
 line names its endpoint, so that a restarted plugin finds it. Source: moby, libnetwork/etchosts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

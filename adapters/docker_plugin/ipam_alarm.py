@@ -1,7 +1,5 @@
 """Finds the plugin's networks on which Docker's own IPAM driver assigns the addresses, so that hosts would conflict."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 

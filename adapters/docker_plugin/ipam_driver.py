@@ -16,8 +16,6 @@ all hosts share them (`core.ipam.allocation.reserved_addresses`).
 Source: Weave Net's plugin/ipam.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import ipaddress

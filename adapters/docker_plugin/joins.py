@@ -7,8 +7,6 @@ Older versions create it afterwards, so `Join` is answered at once, and the cont
 until it is found. Source: moby, daemon/container_operations.go.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

@@ -8,8 +8,6 @@ If either process dies, it is restarted while the other keeps running. SIGTERM s
 forwarding. The settings come from `docker plugin set`, and have the same names as in Weave Net.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shlex

@@ -5,8 +5,6 @@ IPAM driver, and the agent chooses each address when Docker creates the endpoint
 Source: Docker 20.10 and 28.
 """
 
-from __future__ import annotations
-
 from adapters.docker_plugin.network_driver import NetworkDriver, mac_for
 from adapters.docker_plugin.networks import MULTICAST_SUBNET
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text

@@ -6,8 +6,6 @@ assigns the address from the IPAM driver. All networks share one virtual switch,
 Source: libnetwork, docs/remote.md.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Awaitable, Callable
 

@@ -8,8 +8,6 @@ to its network by ID, so the old network's stopped containers are moved to the n
 Source: moby, daemon/container_operations.go, getNetworkID.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

@@ -1,7 +1,5 @@
 """Validates and extracts the fields of Docker's plugin requests."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Mapping

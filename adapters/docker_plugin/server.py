@@ -5,8 +5,6 @@ Docker holds locks while it waits, so every request must get a timely response, 
 when the last process that serves it exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

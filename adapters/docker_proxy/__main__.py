@@ -5,8 +5,6 @@ Standard input is the connection to the agent. The process outlives agent restar
 `docker logs -f`, may take as long as they need, and each client's next request goes to the new process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

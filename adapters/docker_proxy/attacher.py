@@ -5,8 +5,6 @@ startup. Call `ended` whenever it may have exited. Both are idempotent and level
 instead of trusting the event. Calls for the same container are serialised, so their order does not matter.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

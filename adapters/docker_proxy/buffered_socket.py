@@ -4,8 +4,6 @@ Reads are cancellation-safe, because bytes are taken from the kernel only in the
 stop reading while the other side's buffer is full (backpressure), so memory use does not depend on the traffic.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import select

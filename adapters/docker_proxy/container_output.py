@@ -1,7 +1,5 @@
 """Writes a line to a container's standard error, so that `docker logs` shows why the application has not started."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import stat

@@ -4,8 +4,6 @@ A container that also has other DNS servers, those of `--dns` or Docker's embedd
 (`adapters/shared/dns/relay.py`). Its file lists one server only, because musl queries all listed servers at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from adapters.docker_proxy.rewrite_create import searched

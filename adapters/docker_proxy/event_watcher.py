@@ -3,8 +3,6 @@
 Each event causes a few requests about its own container only, regardless of the number of containers.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from adapters.docker_proxy.attacher import Attacher, AttachError

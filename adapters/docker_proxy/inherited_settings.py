@@ -16,8 +16,6 @@ another platform, the settings are read from a temporary container, which is nev
 Source: daemon/containerd/image_inspect.go of moby.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

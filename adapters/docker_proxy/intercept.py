@@ -4,8 +4,6 @@ All other requests pass through unchanged (`relay.py`). So does an invalid reque
 own error.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import re

@@ -4,8 +4,6 @@ Large numbers, member order, escapes and whitespace pass through unchanged. Memb
 decoder does: case-insensitively, and the last duplicate wins.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

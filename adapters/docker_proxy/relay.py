@@ -5,8 +5,6 @@ Each client connection has its own daemon connection, so a half-close, reset or 
 other side.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -5,8 +5,6 @@ bind-mounted into the container, and the container's name becomes its hostname. 
 in a label. Containers on user-defined networks, and those with `WEAVE_CIDR=none`, are left unchanged.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The proxy reports them to the agent, which then avoids allocating them to other 
 address. The list is cached in a file, because at boot Docker starts containers before its API can be queried.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import json

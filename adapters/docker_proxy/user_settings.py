@@ -9,8 +9,6 @@ other changes in one container label, as `{FIELD: [BEFORE, AFTER]}`. A field is 
 AFTER. Any other value was set by the user.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -5,8 +5,6 @@ file holds the options of the last run. This module also defines the internal op
 agent.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 `agent_client.send_request` imports this module only when no agent listens. If no agent is starting, it does not wait.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

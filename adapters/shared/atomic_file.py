@@ -1,7 +1,5 @@
 """Replaces files so that a reader, a crash or a power failure sees either the old content or the new one."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@
 costs about a kilobyte, and that adds up over the lines of a file.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads the monotonic clock and the wall clock together, and aligns periodic timers so that they share wake-ups."""
 
-from __future__ import annotations
-
 import time
 
 from core.types import Instant

@@ -3,8 +3,6 @@
 Every command imports this module, so it avoids slow imports.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """Defines the format of container IDs, and shortens IDs in text."""
 
-from __future__ import annotations
-
 import re
 
 from core.defaults import SHORT_ID_SIZE

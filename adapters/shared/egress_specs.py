@@ -1,7 +1,5 @@
 """Reads the egress rules of a stored policy for the upgrade check, which may use only the standard library."""
 
-from __future__ import annotations
-
 import ipaddress
 from contextlib import suppress
 from typing import Any

@@ -7,8 +7,6 @@ The `weave` commands use this module to predict which settings the agent will ge
 Source: `EnvironmentFile=` in systemd.exec(5).
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import stat

@@ -8,8 +8,6 @@ They are readable only by root, and are deleted by `weave reset`. They are not p
 because commands write that back as a whole, which must never undo what the agent has learned in the meantime.
 """
 
-from __future__ import annotations
-
 import json
 from hashlib import blake2b
 from pathlib import Path

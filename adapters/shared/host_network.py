@@ -5,8 +5,6 @@ milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`
 routes over netlink (`datapath.netlink.interfaces`).
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import functools

@@ -8,8 +8,6 @@ Every CLI command imports this module, so asyncio is imported only in the functi
 `http.client` does not fit, because it is only blocking, and the helper processes would need `aiohttp`.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -7,8 +7,6 @@ are neither modified nor buffered: `Body` tracks the bytes as they stream throug
 Our own requests, which `http_client.py` sends, use HTTP/1.0, so the response ends when the connection closes.
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 from urllib.parse import quote

@@ -4,8 +4,6 @@ Each of these runs in its own process, where aiohttp would add 11 MiB. `http_mes
 server decides for itself how many connections it accepts, and how long they stay open.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 A text is UTF-8, with or without a byte order mark. The YAML and JSON parsers get bytes, which they decode themselves.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import math

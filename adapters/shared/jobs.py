@@ -11,8 +11,6 @@ asyncio's exception handler to the process's `JobFailures`, as do the exceptions
 Source: `HandleError` and `wait.BackoffUntil` in Kubernetes' apimachinery.
 """
 
-from __future__ import annotations
-
 import asyncio
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Mapping

@@ -7,8 +7,6 @@ The secret ends with a checksum and is in base64, so an incomplete paste is dete
 people can change it.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import re

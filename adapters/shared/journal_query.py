@@ -1,7 +1,5 @@
 """Reads from the journal without locking or changing it, for decisions that come before the agent opens it."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

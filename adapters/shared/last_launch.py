@@ -3,8 +3,6 @@
 `describe` collects what `saved_config.py` stores about a launch: its arguments, environment and auto-detected options.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

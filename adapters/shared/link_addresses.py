@@ -5,8 +5,6 @@ The Debian package's `preinst` carries a copy of this file; see `upgrade_check.p
 Source: rtnetlink(7).
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

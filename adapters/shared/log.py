@@ -8,8 +8,6 @@ A line that is repeated within `REPEAT_S` is only counted, and the count is logg
 agent and all its child processes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -3,8 +3,6 @@
 It belongs to `upgrade_check`, and so uses only the standard library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

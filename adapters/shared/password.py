@@ -7,8 +7,6 @@ passes the password to the agent in the same way.
 The agent keeps only the derived key. It writes no core dumps, and only root can trace it or read its memory.
 """
 
-from __future__ import annotations
-
 import ctypes
 import hashlib
 import os

@@ -3,8 +3,6 @@
 They are reported but never corrected, because that would lock out the hosts that already have this password.
 """
 
-from __future__ import annotations
-
 import unicodedata
 
 CONSEQUENCE = "hosts with another form of the password will reject this one"

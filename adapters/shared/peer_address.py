@@ -1,7 +1,5 @@
 """Parses peer addresses of the form `host[:port]`, and checks that their host names resolve."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,7 +1,5 @@
 """Identifies the process at the other end of a Unix socket. Source: unix(7)."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

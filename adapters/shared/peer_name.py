@@ -7,8 +7,6 @@ until `weave reset`, even if those identifiers change.
 Source: Weave Net, which also stores the name (in its database).
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -6,8 +6,6 @@ later, which those of conda-forge and older ones of uv were not. This module mak
 Source: pidfd_open(2), pidfd_send_signal(2).
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 

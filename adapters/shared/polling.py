@@ -1,7 +1,5 @@
 """The loop with which commands wait for something that sends no notification."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections.abc import Iterator

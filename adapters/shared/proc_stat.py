@@ -1,7 +1,5 @@
 """Reads a process's state, parent and start time. Source: proc_pid_stat(5)."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

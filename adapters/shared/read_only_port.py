@@ -4,8 +4,6 @@ Any local user may listen on a free TCP port, so `weave env`, `config` and `dns-
 do not use this module.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import time

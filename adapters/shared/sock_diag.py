@@ -6,8 +6,6 @@ use the netlink client of `datapath`.
 Source: sock_diag(7), linux/inet_diag.h.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

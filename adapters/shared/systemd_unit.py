@@ -7,8 +7,6 @@ If the unit is installed, `weave launch` starts the agent through it:
 3. The agent reports through a named pipe that it is ready, and the command then enables the unit.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -8,8 +8,6 @@ Each row of `ROWS` queries the running agent, through routes that the release `O
 loss stops the agent first.
 """
 
-from __future__ import annotations
-
 import http.client
 import ipaddress
 import json

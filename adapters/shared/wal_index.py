@@ -9,8 +9,6 @@ Btrfs accepts the attribute only for an empty file. On other file systems, these
 Source: chattr(1); sqlite.org/walformat.html, sections 1.3 and 2.3.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

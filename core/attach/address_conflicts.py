@@ -8,8 +8,6 @@ interface, and restores it when the other hosts have released it.
 Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one logical clock per address.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 
 from core.attach.subnet_isolation import cidrs_of

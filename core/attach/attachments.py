@@ -7,8 +7,6 @@ having the same address at once:
 - Detach: update the kernel, delete the record, and only then release the addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ so the route to the old range must not remain. An address outside the new range 
 gets the new prefix length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.attach.exposure import HOST_NETNS

@@ -11,8 +11,6 @@ than 32 hosts repeat them less often.
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import TypeVar

@@ -4,8 +4,6 @@ The settings are saved and deleted in the same disk commit as the record of the 
 interface's desired kernel state, so an interface that has to be recreated regains them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import chain

@@ -5,8 +5,6 @@ kernel. Addresses must be on disk first, or a crash could leave an address in th
 not know about. Only the veth pair is created earlier (`begin`); it stays down and without addresses until then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 

@@ -10,8 +10,6 @@ attached with the same MAC address, both keep the address, and an alarm names th
 Non-IP and VLAN-tagged frames belong to the subnets of the container that owns their source address.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 

@@ -8,8 +8,6 @@ removed instead.
 Source: Weave Net also reclaims the addresses on its bridge at startup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

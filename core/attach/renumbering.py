@@ -6,8 +6,6 @@ hosts may already use them. When such a conflict appears, this module adds a new
 removes the old one, so the interface stays up.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.attach.attachments import Attachments

@@ -7,8 +7,6 @@ This module also parses the address arguments of `weave attach`, `detach`, `expo
 `ip:CIDR`, `net:CIDR`, `net:default` or a plain CIDR. The parsers raise ValueError with a message for the user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

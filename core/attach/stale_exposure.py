@@ -5,8 +5,6 @@ saved state would put its old addresses back on the bridge, although they may no
 deletes those addresses from the saved state.
 """
 
-from __future__ import annotations
-
 from core.component import Component
 from core.context import Context
 from core.events import ContainerGone, KernelDumped

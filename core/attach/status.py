@@ -1,7 +1,5 @@
 """The data type that describes a container's network interface in `weave status` and `weave report`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

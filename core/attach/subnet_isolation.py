@@ -7,8 +7,6 @@ containers can still reach it.
 Source: Weave Net also isolates applications by subnet, but relies on missing routes to do so.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from core.component import Component

@@ -6,8 +6,6 @@ clients of a VPN container, and those may lie in any range. So it refuses only t
 A subnet inside an exposed one is admitted, because a source address does not tell its containers from the outer ones.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Sequence
 

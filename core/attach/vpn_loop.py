@@ -5,8 +5,6 @@ are then encapsulated again and again. That takes an overlay address on both hos
 VPN. Nothing else is hidden from it: its lighthouse may run in a container.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from core.facts.index import FactIndex

@@ -4,8 +4,6 @@ A request for an idle interface goes straight to `core.attach.attachments`. A re
 changed or adopted waits instead of failing, because a client cannot know what other clients, or the agent, are doing.
 """
 
-from __future__ import annotations
-
 from core.attach.attachments import Attachments
 from core.attach.orphans import Orphans
 from core.context import Context

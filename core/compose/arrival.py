@@ -3,8 +3,6 @@
 Docker creates a missing volume or directory without a word, and the service then serves an empty library.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 

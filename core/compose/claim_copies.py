@@ -4,8 +4,6 @@ A host copies the claims of a stream that is about to vanish, at a purge or a re
 another fact makes up for it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from core.compose.claim_facts import Held, change_for, claims_in, held_by_project, is_publishable

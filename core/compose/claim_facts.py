@@ -1,7 +1,5 @@
 """Reads the claims to data (`core.compose.claims`) from the facts, including those of departed hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import fields, replace
 from typing import NamedTuple

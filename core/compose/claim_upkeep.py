@@ -5,8 +5,6 @@ in any stream, because the file and the journal may come from a backup, or be lo
 vanishes under a journal that has known it, so a reset, a reinstallation and an agent without Docker all keep it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ the next state. Nothing shows whether lost storage holds a restored backup or an
 the return of the original directory, ends that state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum, auto

@@ -8,8 +8,6 @@ A claim ends only those that it names, which its host had seen when it took the 
 between the others, because replicas and unrelated projects of one name each have their own data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 

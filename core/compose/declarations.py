@@ -5,8 +5,6 @@ container that a limit keeps unpublished, so that no host takes those for missin
 nickname this one replaces (`core.compose.declared.hosts_by_name`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

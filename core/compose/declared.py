@@ -1,7 +1,5 @@
 """Reads the hosts' declarations about Compose projects from the facts, for the view of projects and for DNS."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from core.facts.index import FactIndex

@@ -1,7 +1,5 @@
 """Defines the items of `/projects/data`, and reads them back. Unlike their views, it is quick to import."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

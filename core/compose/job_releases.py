@@ -4,8 +4,6 @@
 too late for that: two hosts that each wait for a job of the other would never finish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from typing import NamedTuple

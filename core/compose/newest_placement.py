@@ -12,8 +12,6 @@ serial plus one. The first row that matches a command applies:
 The serial guards no data. A followed placement passes the same checks as a typed one, and never gets `--force`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum

@@ -5,8 +5,6 @@ is stopped as soon as it is described, and nothing is removed. `docker stop` end
 records that the container starts again when its disk returns.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.component import Component

@@ -4,8 +4,6 @@ A wrong refusal is an outage. The rule therefore needs no other host, refuses on
 not known for harmless. `core.compose.start_guard` applies it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, StrEnum, auto

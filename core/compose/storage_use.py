@@ -1,7 +1,5 @@
 """Joins what the agent sees of the claimed storage with the containers that run, for `core.compose.claimed_storage`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from core.compose import claimed_storage

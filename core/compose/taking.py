@@ -4,8 +4,6 @@ It may if no other host's claim is a rival, and this host's own storage is intac
 to the new placement, and `OUTCOMES` says what follows from that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto

@@ -4,8 +4,6 @@ A service keeps its data there if it has no volume, or one at the wrong path. Al
 so only files outside the usual places for disposable ones count, and only beyond `GROWTH_MAX_BYTES`.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection, Mapping
 

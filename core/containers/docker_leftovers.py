@@ -5,8 +5,6 @@ unless Docker has tried to release it. `adapters/docker_plugin/event_watcher.py`
 are Unix times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar

@@ -4,8 +4,6 @@ A failure is always published at once, and so are the first recoveries. After th
 hold-down time, which doubles with each failure. Source: route flap damping, RFC 2439.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.containers.description import PAUSED, READY, STOPPED, UNHEALTHY

@@ -1,7 +1,5 @@
 """Reduces the name of a container's image to a digest, so that hosts can compare replicas without sharing the name."""
 
-from __future__ import annotations
-
 import re
 from hashlib import blake2b
 

@@ -7,8 +7,6 @@ A reverse proxy deletes every route that the list lacks, so nothing is pushed un
 has heard from the hosts whose containers it knew before. Until then, the socket serves its previous list.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from functools import partial

@@ -7,8 +7,6 @@ are instead qualified with that network.
 In all functions, `domain` is that DNS domain.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable

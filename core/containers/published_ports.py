@@ -1,7 +1,5 @@
 """Writes and reads the ports that Docker publishes for a container, as they appear in `ContainerRecord.published`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple

@@ -4,8 +4,6 @@ libnetwork attaches an endpoint without naming its container, so both follow fro
 removed with the attachment, never by a description. The other runtimes send them with their attach requests.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple, Protocol
 

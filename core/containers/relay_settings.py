@@ -5,8 +5,6 @@ known only once all containers are described, so a relay that a previous agent h
 with some missing, a private name would resolve to a stranger. A relay is removed with its attachment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

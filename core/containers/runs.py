@@ -4,8 +4,6 @@ Docker's description does not suffice for any of these. A server also exits with
 only if an agent was watching for signals. A container in a crash loop looks healthy between two crashes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ A container's labels are published whole or not at all: with some missing, a rev
 its authentication. They are evicted before their container's fact when this host's stream runs out of room.
 """
 
-from __future__ import annotations
-
 from core.containers.description import Description
 from core.context import Context
 from core.facts.keys import labels_key

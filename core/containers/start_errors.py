@@ -5,8 +5,6 @@ So only the category is. Docker has no error codes; it chooses its own exit stat
 (moby, daemon/errors.go). A category only selects the words of a message.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from core.wording.refused_starts import REFUSED

@@ -11,8 +11,6 @@ Descriptions may be late, repeated, or missed while the agent restarts. Two rule
   described or omitted it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 

@@ -4,8 +4,6 @@ This is a namespace in the Kubernetes sense, taken from the label `weave.namespa
 `weave attach` imports this module, so it avoids slow imports.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Mapping
 

@@ -4,8 +4,6 @@ The DNS server is a separate process with no other state. It never queries the a
 `core.dns.zone` pushes every change immediately (`effects.ServeNames`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Names are stored fully qualified and in their original case, and compared in low
 underscores are allowed as in RFC 8552.
 """
 
-from __future__ import annotations
-
 import re
 
 NAME_SIZE_MAX = 253

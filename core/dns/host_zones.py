@@ -3,8 +3,6 @@
 The reverse zones cover exactly the exposed subnets, so the other addresses of a private range keep their names.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Collection
 

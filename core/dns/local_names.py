@@ -1,7 +1,5 @@
 """An index of this host's own DNS records, by container and by name. `core.dns.registry` queries it."""
 
-from __future__ import annotations
-
 from core.context import Context
 from core.defaults import COPIED_RECORDS
 from core.dns.fqdn import key_of

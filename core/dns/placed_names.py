@@ -5,8 +5,6 @@ service that this host's own declaration places on the unreachable host: after a
 abandoned database when its host returns. For the same reason, a nickname that may mean several hosts means none here.
 """
 
-from __future__ import annotations
-
 from core.compose.declared import hosts_by_name, placed_pairs, project_records
 from core.context import Context
 from core.facts.derived import Memo

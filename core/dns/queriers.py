@@ -1,7 +1,5 @@
 """Describes the containers that send DNS queries, as far as `core.dns.resolution` depends on them."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

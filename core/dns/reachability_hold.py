@@ -5,8 +5,6 @@ delays the change. The records are only withheld, not deleted, so they are serve
 reachable. `core.dns.zone` calls this module when reachability changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from core.context import Context

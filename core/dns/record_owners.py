@@ -4,8 +4,6 @@ The records that a container gets when it is attached follow its state, and so d
 `weave dns-add` do not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Looks up the replicated DNS records (A/AAAA, SRV, TXT), and matches them against a request to remove records."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.defaults import EXPORT_HOLDER

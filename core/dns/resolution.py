@@ -22,8 +22,6 @@ short names. A name without the weave domain omits the addresses in subnets that
 All names are in lower case, with a dot after each label. The DNS server loads this module, so it imports little.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum, auto
 from typing import NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Resolves names from the records that a host pushes to its DNS server, for `weave why` and the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 
 from core.config import Config

@@ -1,7 +1,5 @@
 """Defines the data types that describe DNS records and the DNS server in `weave status dns` and `weave report`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -9,8 +9,6 @@ Tombstones are kept in memory only, so a crash loses them. That is safe for both
 - If a crash brings back the records of an exited container, the container's exit is reported again.
 """
 
-from __future__ import annotations
-
 from core.dns.records import Record, Selection
 from core.ordered_set import OrderedSet
 

@@ -4,8 +4,6 @@ A service that another host has taken may still run, until its own host learns o
 such as staging and production, share their networks, although their placements share no host.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from core.compose.claim_facts import claims_by_project, named_in

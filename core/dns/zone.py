@@ -13,8 +13,6 @@ Names on named networks are only for their members. They are stored without the 
 change affects are recomputed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 from typing import TypeGuard

@@ -5,8 +5,6 @@ lease that was created by an attach request, was restored after its host lost it
 Released versions make decisions based on this string, so the values of `Cause` and `Mark` must never change.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import lru_cache

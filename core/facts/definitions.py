@@ -1,7 +1,5 @@
 """Looks up, names and copies definitions: the records of policies, namespaces and services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.facts.index import FactIndex

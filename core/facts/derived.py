@@ -17,8 +17,6 @@ A few views are not pure, because they remember the recent past until the agent 
 Source: the tracked functions of Salsa; the indexers of client-go and of Cilium's statedb.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Generic, ParamSpec, TypeVar
 

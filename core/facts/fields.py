@@ -3,8 +3,6 @@
 The input comes from peers and is untrusted: readers never raise, and return None for a value of the wrong type.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -5,8 +5,6 @@ its accessors and `change` when it changes. The store belongs to `crdt` and cann
 stream there does it, with the stream's peer as the name.
 """
 
-from __future__ import annotations
-
 from weakref import WeakSet
 
 

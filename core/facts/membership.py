@@ -16,8 +16,6 @@ Membership is independent of reachability: a member may be down, and the links o
 minute. A revoked host that was also removed is `REMOVED`, so access control must read `Context.excluded` instead.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from core.context import Context

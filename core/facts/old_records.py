@@ -5,8 +5,6 @@ matter: the placement of a dead host can be the only sign that it has a database
 nothing here if its default says the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Replaces container IDs with `namespace/name` in messages, because kubectl does not show the 64-digit IDs."""
 
-from __future__ import annotations
-
 import re
 
 from core.facts.index import FactIndex

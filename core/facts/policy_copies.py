@@ -5,8 +5,6 @@ same containers and denies their traffic. If a document is too large even when c
 stored, so that every host fails closed instead of ignoring the policy.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from dataclasses import replace

@@ -23,8 +23,6 @@ Facts are also evicted when less than 154 KiB are free.
 | Containers on Docker's own networks | 512 | Yes |
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX

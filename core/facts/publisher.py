@@ -12,8 +12,6 @@ Declarations are kept in memory only. After a restart, the journal's facts remai
 withdraw them. Decisions, such as leases and votes, do not belong here: they are written once, with `Context.write`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from typing import Any, NamedTuple, Protocol, TypeVar

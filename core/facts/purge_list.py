@@ -6,8 +6,6 @@ Full parts move into archives: streams that are named after their content, never
 The list only grows. `core.membership.purge` has the rule and its safety argument.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence

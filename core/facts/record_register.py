@@ -3,8 +3,6 @@
 Every reader of such records selects the winner through `RecordRegister`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import Generic, TypeVar

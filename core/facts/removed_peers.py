@@ -3,8 +3,6 @@
 A removed peer owns no address ranges and holds no leases. `core.facts.stream_positions` decides who counts as removed.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.facts.keys import retired_key
 from core.facts.membership import membership_of

@@ -4,8 +4,6 @@ A takeover writes a `RetiredRecord`, which holds the last known position in the 
 as removed until it publishes a record beyond that position. Components ask `Context.removed_peers`.
 """
 
-from __future__ import annotations
-
 from core.facts.index import FactIndex
 from core.facts.keys import read_retired_key
 from core.facts.purge_list import Position, PurgeList

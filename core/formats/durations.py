@@ -1,7 +1,5 @@
 """Parses durations as Go writes them, such as `500ms`, `1.5s` or `1h30m`, and with `d` for days."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Parses the whole numbers that users type. `int` alone accepts more than digits, and raises for very long texts."""
 
-from __future__ import annotations
-
 DIGITS_MAX = 64
 """More than any valid number has, even with leading zeros."""
 

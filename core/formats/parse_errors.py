@@ -1,7 +1,5 @@
 """Words the errors of the JSON, YAML, TOML and regular expression parsers for users."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

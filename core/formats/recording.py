@@ -9,8 +9,6 @@ body. `Recording` describes their order, and `adapters/agent/storage/recorder.py
 Source: the replay mechanisms of rr and TigerBeetle's VOPR.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ scenario files. Decoding is strict: the result has the annotated types at every 
 use it for data from other hosts, because it does not limit sizes.
 """
 
-from __future__ import annotations
-
 import json
 import types
 import typing

@@ -1,7 +1,5 @@
 """Compares the versions that other hosts report."""
 
-from __future__ import annotations
-
 import re
 
 

@@ -5,8 +5,6 @@ A component returns its problems from a method `problems`. `core.views.problem_l
 `weave doctor --json`, so they are stable.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from core.health.problems import Problem

@@ -3,8 +3,6 @@
 The agent reads them and exposes them in `weave report` and as metrics, to help diagnose packet loss.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

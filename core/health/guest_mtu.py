@@ -1,7 +1,5 @@
 """Checks the MTU of a bridge that `weave attach-bridge` has connected, for that command and for the doctor."""
 
-from __future__ import annotations
-
 from core.defaults import MTU_MIN_IPV6
 from core.health.diagnostic import WARNING, Finding
 

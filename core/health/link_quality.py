@@ -4,8 +4,6 @@ The figures are local: the sleeve process derives them from its probes (`core.me
 agent fetches them when a status is requested. They are not replicated, and no route depends on them.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -4,8 +4,6 @@ The range is one IPv4 CIDR, one IPv6 CIDR, or one of each. The code calls the wh
 part. This module also determines which addresses of a subnet can be assigned to containers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise

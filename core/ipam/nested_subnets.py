@@ -7,8 +7,6 @@ A subnet is in use while any host has a lease or an interface in it. Both count,
 its interface, and only the interface has the subnet of a Docker network that was created with `--ip-range`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

@@ -6,8 +6,6 @@ need no further coordination. The first and the last address are never leased, w
 use.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.defaults import SLOT_SIZE as SLOT_SIZE
 from core.facts.types import AttachmentRecord

@@ -4,8 +4,6 @@ The agent sets them on what it creates, and the migration from Weave Net on what
 the agent, so later versions must recognise the same formats.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

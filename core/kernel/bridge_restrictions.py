@@ -13,8 +13,6 @@ The link-local address that the kernel generates does not count.
 `datapath.devices.bridge_restrictions` applies the result.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 
 from core.kernel.nat_objects import NatRules

@@ -3,8 +3,6 @@
 The functions are pure, so a restarted agent computes the same objects as its predecessor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from core.config import Config

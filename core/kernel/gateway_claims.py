@@ -1,7 +1,5 @@
 """Defines what `datapath.gateway_guard` reports about the addresses on Docker's gateway bridge."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -3,8 +3,6 @@
 The functions are pure, so a restarted agent computes the same values as its predecessor.
 """
 
-from __future__ import annotations
-
 import hashlib
 
 from core.types import Address, PeerName

@@ -7,8 +7,6 @@ That applies to Docker's networks and to CNI. The kernel driver and the simulate
   without an ICMP error, also the unicast frames that the overlay can still deliver or reject with one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

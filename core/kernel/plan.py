@@ -9,8 +9,6 @@ Only observed objects are removed, and the kernel driver (`datapath/`) observes 
 third-party objects are never touched. The functions are pure; the reconciler calls them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

@@ -9,8 +9,6 @@ Both IDs are content hashes, so a restarted agent computes the IDs that are alre
 IDs of another host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import IntEnum

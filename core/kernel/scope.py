@@ -5,8 +5,6 @@ carries a scope, and the reconciler dumps only that. It does a full dump at star
 a minute.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -3,8 +3,6 @@
 Removal uses the reverse order. `core.kernel.plan` sorts by it.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

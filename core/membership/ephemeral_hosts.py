@@ -8,8 +8,6 @@ This module implements both sides of that lease:
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """
 
-from __future__ import annotations
-
 from core.component import Component
 from core.context import Context
 from core.facts.keys import ephemeral_key, read_link_key

@@ -3,8 +3,6 @@
 `adapters/agent/kubernetes/cluster_change.py` reads the identities, and discards the node's state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 

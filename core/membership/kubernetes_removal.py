@@ -9,8 +9,6 @@ The cleanup disconnects running pods, so it requires that the agent has seen all
 `adapters/agent/kubernetes/uninstall.py` gathers this evidence, and cleans up.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 INSTALLED = "weavenet-installed"

@@ -5,8 +5,6 @@ records are registered at the gateway, too: Weave Net drops the records of a rou
 must keep resolving the containers of a host that is being migrated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ of its own, it publishes nothing (`Context.is_shut_out`). The members never refu
 their stores converge even if several hosts take the last place at the same time.
 """
 
-from __future__ import annotations
-
 from core.config import Config
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem

@@ -3,8 +3,6 @@
 `core.membership.ephemeral_hosts` has the rules that apply to them.
 """
 
-from __future__ import annotations
-
 from core.facts.index import FactIndex
 from core.facts.keys import ephemeral_key, peer_key
 from core.facts.types import EphemeralRecord, PeerRecord

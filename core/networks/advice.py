@@ -1,7 +1,5 @@
 """The commands that create a network that spans hosts, for the advice of the agent and of the Compose commands."""
 
-from __future__ import annotations
-
 from shlex import quote
 
 

@@ -8,8 +8,6 @@ onwards, so hosts that cannot reach each other choose the same one unless two na
 The claims of removed and revoked hosts do not count, but their addresses are never allocated while they are known.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator
 from itertools import filterfalse

@@ -3,8 +3,6 @@
 Nothing is renumbered or disconnected, because Docker has configured the addresses. The advice is to recreate them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple, TypeVar
 

@@ -9,8 +9,6 @@ A host that does not watch Docker never learns that a container was removed, so 
 exited containers are kept.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import replace

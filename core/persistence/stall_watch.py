@@ -7,8 +7,6 @@ A healthy disk costs no timer. The count starts at the first event that finds a 
 provides an event at least every ten seconds.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.types import Ticket
 

@@ -1,7 +1,5 @@
 """Limits the work of a view of policies, whose cost is the product of several numbers that users choose."""
 
-from __future__ import annotations
-
 
 class BudgetSpent(Exception):
     """The view must stop, and report what it has omitted."""

@@ -5,8 +5,6 @@ published ports. A policy *covers* these as well as the interface on the overlay
 not a veth pair.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.types import address_of

@@ -5,8 +5,6 @@ An ID names either the policies that apply to a container, or a group of address
 renaming a hashed Python class or field changes the IDs.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 from core.kernel.policy_objects import RESERVED_IDS

@@ -8,8 +8,6 @@ The server knows a client by its source address. Policies prevent forged ones; f
 `applied` does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

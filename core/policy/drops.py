@@ -1,7 +1,5 @@
 """Formats the packets that network policy has dropped, for `weave policy drops`."""
 
-from __future__ import annotations
-
 from core.context import Context
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord

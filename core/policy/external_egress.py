@@ -5,8 +5,6 @@ translates the policies into allow and deny rules for each CIDR that they name. 
 rules are ordered longest prefix first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.config import Config

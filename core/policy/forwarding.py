@@ -7,8 +7,6 @@ grants it. Namespaces are cluster-scoped, so those who can create pods cannot gr
 Source: Pod Security Admission places the same trust in namespace labels.
 """
 
-from __future__ import annotations
-
 from core.policy.equivalence_classes import Classes, Workload
 
 REQUEST_LABEL, GRANT_LABEL = "weavenet/forwarding", "weavenet/allow-forwarding"

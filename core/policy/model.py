@@ -11,8 +11,6 @@ A packet must be allowed by the sender's egress policies and the receiver's ingr
 4. If no tier has decided, the packet is allowed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum

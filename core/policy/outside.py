@@ -1,7 +1,5 @@
 """Chooses the addresses that represent all machines outside the overlay: a verdict changes only at a block's edge."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 

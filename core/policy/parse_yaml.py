@@ -9,8 +9,6 @@ notations that mean the same in every version of YAML. In any other field, a val
 was written.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

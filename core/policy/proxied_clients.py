@@ -3,8 +3,6 @@
 On Docker's bridges, every client that Docker's userland proxy relays counts as that address (`core.policy.coverage`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.containers.index import all_containers

@@ -5,8 +5,6 @@ of policies may select one container, and each may add a class, so comparing eve
 quadratic time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import replace
 from itertools import chain

@@ -4,8 +4,6 @@ A policy selects only containers that have an interface of their own on the over
 only the Compose project and service, so a condition on another label never rules it out.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice

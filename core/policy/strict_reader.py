@@ -4,8 +4,6 @@
 allows more, or less, than its author wrote.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -6,8 +6,6 @@ range is split into as few bit prefixes as possible, just as an address range is
 `core/policy/compiler.py` calls `verdicts` for each group of addresses that all policies treat alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush

@@ -4,8 +4,6 @@ The state machine never sees a private key. It identifies every key by its finge
 verifies the signatures (`adapters/agent/mesh/identity.py`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -7,8 +7,6 @@ later secret does not reveal earlier traffic.
 Source: HKDF's expansion (RFC 5869), with BLAKE2b's key and personalisation (RFC 7693) in place of HMAC.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 SECRET_SIZE = 32

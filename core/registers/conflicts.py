@@ -1,7 +1,5 @@
 """Describes different, concurrent writes to one policy, namespace or service, for warnings and lists."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass

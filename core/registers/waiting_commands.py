@@ -4,8 +4,6 @@ A write replaces only what it has seen. Straight after a start, it would conflic
 missed. A host that reaches no peer counts as caught up, so a partition blocks nothing.
 """
 
-from __future__ import annotations
-
 from core.component import Component
 from core.context import Context
 from core.events import (

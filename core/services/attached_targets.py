@@ -3,8 +3,6 @@
 Hosts publish only their healthy endpoints, so this is derived from their attachments and DNS names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 A caveat is no problem: the agent does not interpret the host's firewall, and does not know who the clients are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 

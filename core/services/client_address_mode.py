@@ -5,8 +5,6 @@ later, because a server may rely on either mode. An export keeps the address unl
 (`core.services.return_paths`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import chain

@@ -1,7 +1,5 @@
 """Formats a service as the command that defines it, so that users can restore a replaced version, or move it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable
 

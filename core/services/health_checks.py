@@ -3,8 +3,6 @@
 `adapters/agent/health_checks` runs the checks.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 TCP, NONE = "tcp", "none"

@@ -10,8 +10,6 @@
 `Services` calls `refresh`, forwards through the `usable` addresses, and then calls `reconcile`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial

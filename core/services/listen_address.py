@@ -1,7 +1,5 @@
 """Parses and formats the port of a service, which for an export may have Docker's form `ADDRESS:PORT`."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from core.containers.published_ports import is_loopback

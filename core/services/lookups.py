@@ -4,8 +4,6 @@ Services are judged on the agent's thread for every status. Each host's facts ar
 change (`FactIndex.summary`), and a lookup is O(hosts).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 

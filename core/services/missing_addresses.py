@@ -6,8 +6,6 @@ includes those that never have an address. The port forwards to the endpoint in 
 get an address, or reach the endpoint by a route of its administrator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import cache, partial
 from itertools import islice

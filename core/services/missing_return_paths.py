@@ -1,7 +1,5 @@
 """Explains why an endpoint lacks a return path (`core.services.return_paths`), for the status of its export."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from core.context import Context

@@ -5,8 +5,6 @@ own port. The health check starts on the host, and so passes. `core.services.lis
 export has others.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from core.facts.types import EndpointRecord, ServiceRecord

@@ -4,8 +4,6 @@ Several projects can share a network, and each may have a `web`. A target theref
 name when it was set, and a later project gets none of the connections. A name that nothing has yet is tied to nothing.
 """
 
-from __future__ import annotations
-
 from core.dns.zone import Zone
 from core.facts.types import ServiceRecord
 from core.ordered_set import OrderedSet

@@ -1,7 +1,5 @@
 """Lists the pairs of hosts whose traffic this host relays, for `weave ls` on a terminal."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from core.facts.index import FactIndex

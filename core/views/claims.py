@@ -1,7 +1,5 @@
 """Lists the claims to data in the format of `/projects/data`."""
 
-from __future__ import annotations
-
 from core.compose.claim_facts import claims_by_project
 from core.compose.claims import in_force
 from core.compose.item_format import CLAIM_KEYS, Item

@@ -1,7 +1,5 @@
 """Finds mistakes in how Docker containers are run, for the list of problems and `weave policy apply`."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace

@@ -3,8 +3,6 @@
 The facts of such a host are kept until it is purged, about a day later. Views that explain the past still use them.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.index import FactIndex

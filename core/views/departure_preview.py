@@ -4,8 +4,6 @@ It is a pure view of the facts, so for a dead host it shows what that host last 
 `core.views.paths` decides which containers share a network, and which of them can connect to each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property

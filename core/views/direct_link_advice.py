@@ -4,8 +4,6 @@ If this host is one of the two, the advice is that of its `weave doctor`. Only t
 fail. So any other host says what the facts show, and refers to their doctors for the rest.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import NamedTuple

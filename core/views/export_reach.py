@@ -3,8 +3,6 @@
 By default an export listens on all addresses, so a user who thinks of the LAN may open a port to the internet.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.context import Context

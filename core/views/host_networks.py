@@ -1,7 +1,5 @@
 """Finds the network of each overlay address that a host has itself. Its one attachment holds all of them."""
 
-from __future__ import annotations
-
 from core.attach.exposure import host_addresses
 from core.defaults import DOCKER_NETWORK
 from core.facts.index import FactIndex

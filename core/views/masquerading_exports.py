@@ -3,8 +3,6 @@
 A server may need masquerading, so these are notices and no problems. `weave doctor` and `weave upgrade` print them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

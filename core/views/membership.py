@@ -1,7 +1,5 @@
 """Reads the network lock from a status, for the host list and the web UI."""
 
-from __future__ import annotations
-
 from core.membership.lock.status import MemberStatus
 from core.types import PeerName
 from core.views.status import Status

@@ -4,8 +4,6 @@ A switch drops an oversized frame without an ICMP error, and the sender of a mul
 adapt to its receivers. A smaller MTU therefore loses frames, like a larger one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.containers.index import by_holder

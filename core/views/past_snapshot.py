@@ -1,7 +1,5 @@
 """Builds the `Snapshot` of an earlier time, so that the past is shown by the same views as the present."""
 
-from __future__ import annotations
-
 from core.context import Context
 from core.mesh.connections.dial_plan import DialPlan
 from core.policy.containers import Containers

@@ -5,8 +5,6 @@ Anything that is not stored as a fact is unavailable: connection errors, pending
 alarms. The IP range and nickname come from the facts; other settings have their current values.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from dataclasses import replace

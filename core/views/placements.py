@@ -1,7 +1,5 @@
 """Lists what each host has applied for its projects in the format of `/projects/data`."""
 
-from __future__ import annotations
-
 from core.compose.declared import project_records
 from core.compose.item_format import PLACEMENT_KEYS, Item
 from core.facts.index import FactIndex

@@ -4,8 +4,6 @@ The lists are the effect of all policies at both ends, not the rules of one: `co
 The map is drawn again after every change, so the work is bounded, and a list that does not fit is left out as a whole.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A relay delivers all traffic, so these are notices and no problems. `core.views.problem_list` lists them.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Warns about hosts that `weave forget` has separated from this one, while their connections are still open."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 

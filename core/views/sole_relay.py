@@ -1,7 +1,5 @@
 """Tells the operator of `weave reset` that this host is the only link between others, and what joins them again."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 `Replica.describe` produces the current status, and `core.views.past_status` a past one. Callers do the formatting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 

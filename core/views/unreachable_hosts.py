@@ -1,7 +1,5 @@
 """Reports the members that this host cannot reach, with commands that can be pasted."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Shortens the lists in messages to their first items, followed by "and N more"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 NAMES_MAX = 10

@@ -4,8 +4,6 @@ Commands accept both forms, so the output can be pasted into them. A host that h
 nickname to a host that has not.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Words why a container of a Compose project may not run, for Docker's error, the log and the views."""
 
-from __future__ import annotations
-
 from core.facts.types import RefusalRecord
 from core.wording.lists import abridged_set
 

@@ -1,7 +1,5 @@
 """Lays out the tables that commands print."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

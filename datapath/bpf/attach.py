@@ -3,8 +3,6 @@
 This is apart from `tc_filters.py`, because the sleeve's process imports that module and must not load pyroute2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from datapath.bpf import tc_filters

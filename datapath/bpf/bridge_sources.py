@@ -4,8 +4,6 @@ Only a packet from one of those pairs matches the selectors of that container. I
 of their host end. Every method can raise OSError.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 

@@ -10,8 +10,6 @@ lost. `established` keeps a copy until both ends have sent a FIN, or one an RST.
 that has been idle longest loses its copy. A connection whose ends have vanished keeps its copy until that is evicted.
 """
 
-from __future__ import annotations
-
 import itertools
 import operator
 import struct

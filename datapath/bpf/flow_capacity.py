@@ -4,8 +4,6 @@ Up to the size in `conntrack.h`, each holds at least as many connections as the 
 Source: `nf_conntrack_init_start` in Linux's `net/netfilter/nf_conntrack_core.c`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

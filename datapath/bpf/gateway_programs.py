@@ -4,8 +4,6 @@ They share nothing with the overlay's programs. Their filters come after those o
 hooks, and have another prefix, so that neither module takes the other's for its own.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

@@ -5,8 +5,6 @@ is the kernel's hash of its instructions, and the very same maps. After an upgra
 has changed is therefore loaded again. A program that cannot be found or opened is simply loaded again, too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

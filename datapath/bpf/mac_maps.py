@@ -12,8 +12,6 @@ ones, because it forgets the addresses whose frames bypass it. `to_container` dr
 bridge avoids them for the host's own and routed packets, unless the bridge has other `tc` filters or another qdisc.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator, Mapping
 

@@ -15,8 +15,6 @@ Where a packet is evaluated depends on its destination:
 - Any, to or from a covered container on Docker's bridge: At the host end of its veth pair to that bridge.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterable, Iterator
 

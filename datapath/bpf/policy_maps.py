@@ -7,8 +7,6 @@ Every change increments the policy epoch, a generation counter, which makes the 
 its next packet.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import struct

@@ -9,8 +9,6 @@ Selectors on Docker's bridges match a local container by its address there, but 
 veth pair. A neighbour can therefore neither forge that address nor inherit it.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -3,8 +3,6 @@
 `struct prefix` is the key of an LPM trie, and `struct subnet` is a base address with a mask.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 

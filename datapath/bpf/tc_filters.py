@@ -5,8 +5,6 @@ filter dump is parsed without pyroute2, which does not know TCA_BPF_ID and must 
 sleeve (the userspace transport). That process uses this module to find the maps with the traffic counters.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

@@ -9,8 +9,6 @@ The eBPF maps `ipv6_numbers` and `ipv6_addresses` translate in both directions. 
 address that it writes into any other map, and `forget` when no next hop uses the address any more.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

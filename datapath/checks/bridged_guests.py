@@ -5,8 +5,6 @@ Docker 27.4 and later leave that off until then. It sends the frames of every br
 policy Docker has set to DROP. This check only gives advice: the operator's bridge and firewall are not ours to change.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Looks in a container's network namespace for the addresses and routes of a CNI result, for the command CHECK."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 The module lets ESP use GSO and GRO. The agent does not load it, because it changes how the host handles all IPsec.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

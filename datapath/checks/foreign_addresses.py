@@ -5,8 +5,6 @@ default traffic into one of them. Their names lack the prefix `veth`, by which s
 containers.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 

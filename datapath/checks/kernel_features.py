@@ -3,8 +3,6 @@
 The agent runs the probes at startup, and `weave doctor` on demand. Each missing feature yields one line with a remedy.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable

@@ -11,8 +11,6 @@ There is no such rule if there are no services, or if kube-proxy detects local t
 `syncProxyRules` of each mode, Kubernetes 1.20 to 1.36.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Reports the table of `datapath.port_hold` on a host without an agent, for `weave doctor` and `weave stop`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.health.diagnostic import ERROR, WARNING, Finding

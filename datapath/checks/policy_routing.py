@@ -4,8 +4,6 @@ A full-tunnel VPN, such as a Tailscale exit node, adds a routing table that take
 have many selectors, so this module queries the kernel for the resulting routes instead of interpreting the rules.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ The fix, "dev_forward_skb: do not scrub skb mark within the same name space", is
 5.10. A veth pair passes its frames through the same function, so the probe needs no eBPF program.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from concurrent.futures import ThreadPoolExecutor

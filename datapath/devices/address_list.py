@@ -10,8 +10,6 @@ The kernel's own ways to tag an address are unsuitable: address labels do not ex
 All functions must be called in the container's network namespace.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from base64 import b64encode
 from collections.abc import Iterable

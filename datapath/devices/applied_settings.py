@@ -15,8 +15,6 @@ keep `size_bytes` within `SIZE_MAX_BYTES`.
 Source: ip-link(8), "ip link property" (Linux 5.5).
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterable, Iterator

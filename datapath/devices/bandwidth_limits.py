@@ -7,8 +7,6 @@ container with CAP_NET_ADMIN can remove both. The interface's alias records the 
 Source: tc-tbf(8), tc-mirred(8), linux/pkt_sched.h.
 """
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 

@@ -4,8 +4,6 @@
 Other modules share the helpers for finding and deleting links.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 

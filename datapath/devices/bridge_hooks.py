@@ -11,8 +11,6 @@ Both programs also block the host's IPv6, as `datapath.devices.bridge_restrictio
 function raises OSError.
 """
 
-from __future__ import annotations
-
 from datapath.bpf import tc_filters
 from datapath.bpf.attach import attach_program
 from datapath.bpf.programs import Programs

@@ -4,8 +4,6 @@ These pairs are not part of the replicated state. `weave reset` removes them, an
 one that creates a loop. Our bridge treats frames from the other bridge like frames from the host.
 """
 
-from __future__ import annotations
-
 import os
 
 from datapath.devices.bridge_and_vxlan import delete

@@ -10,8 +10,6 @@ their ports at once, each waits for a random time before it unblocks. Once the f
 probes return again, so that host's port stays blocked. Port states are kept in the kernel and survive an agent restart.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

@@ -17,8 +17,6 @@ An administrator may have made the same settings, so only our own changes are un
 alias, before they are made. Every function raises OSError.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ Net (`gateway_link.py`), and in a container whose host is reverted to Weave Net.
 as a program: `python -m datapath.devices.checksum_offload IFNAME`.
 """
 
-from __future__ import annotations
-
 import array
 import fcntl
 import socket

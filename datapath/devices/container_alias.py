@@ -5,8 +5,6 @@ They are the list of our addresses (`address_list.py`) and the bandwidth limits 
     by weave:DIGEST,DIGEST,limits=RATE/BURST/RATE/BURST
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from datapath.netlink import changes

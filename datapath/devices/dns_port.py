@@ -8,8 +8,6 @@ Only the listening sockets of the DNS server are in the namespace. The server pr
 namespace, from which it queries upstream servers.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

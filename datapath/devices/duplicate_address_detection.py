@@ -8,8 +8,6 @@ replies only for its own addresses, never as a proxy. Replies go to the bridge's
 Source: RFC 5227 §2.1.1, RFC 4862 §5.4.2.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import select
 import socket

@@ -5,8 +5,6 @@ pair disappears with the gateway's network namespace, so the agent calls `ensure
 interface alias as those of `datapath.devices.bridge_link`, so loop detection watches it and `weave reset` removes it.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Mapping
 

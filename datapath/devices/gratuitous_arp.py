@@ -4,8 +4,6 @@
 once.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 import struct

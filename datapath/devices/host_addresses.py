@@ -1,7 +1,5 @@
 """Reads and watches this host's IP addresses for the agent's DNS server, which listens on some of them."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 

@@ -3,8 +3,6 @@
 The agent releases the addresses and names of a libnetwork pair that is missing from a dump, and cannot undo that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 

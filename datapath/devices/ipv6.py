@@ -4,8 +4,6 @@ Call `enable` before adding IPv6 addresses, `disable` on interfaces that must ha
 `refuse_router_advertisements` on all. The sysctls are missing if the kernel has no IPv6 or the MTU is below 1280.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -5,8 +5,6 @@ The agent calls `raise_limits` periodically to allow the default number of entri
 lowered, and use no memory until entries exist.
 """
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

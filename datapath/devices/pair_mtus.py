@@ -5,8 +5,6 @@ is completed by the next agent. A pair without that record was created by Weave 
 host end. That end therefore shows what it has set on both.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -6,8 +6,6 @@ looks up the IDs of all namespaces that are mounted, or that a process is in.
 Source: ip-netns(8), "ip netns list-id".
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -5,8 +5,6 @@ direct the neighbours away from it. An advertisement without the router flag wou
 MTUs through it (RFC 4861 §7.2.5).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -14,8 +14,6 @@ addresses and routes away. `container_interfaces` therefore treats such a pair b
 The container end is found by its index, whatever its name. If it has left the namespace, only the records change.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import ipaddress

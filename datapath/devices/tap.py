@@ -6,8 +6,6 @@ bridge port, because its frames are already addressed to a host (`bpf/weave.bpf.
 sleeve's UDP port.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ With br_netfilter loaded, bridged packets traverse the FORWARD chain. `datapath.
 the bridge and `passes` when it observes it. The rule is defined in `iptables_accept.within`.
 """
 
-from __future__ import annotations
-
 from datapath.firewall import iptables_accept
 from datapath.firewall.nftables_cache import NftablesCache, forward_chains
 

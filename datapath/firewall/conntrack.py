@@ -6,8 +6,6 @@ here instead of by pyroute2.
 Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_conntrack_netlink.c.
 """
 
-from __future__ import annotations
-
 import functools
 import socket
 import struct

@@ -8,8 +8,6 @@ The table also serves Docker containers that are configured to use weavenet's DN
 overlay network. It redirects their queries to an address of the host.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Iterator
 

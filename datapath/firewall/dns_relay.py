@@ -31,8 +31,6 @@ socket to a port that has been closed.
 Source: linux/netfilter/nf_tables.h.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

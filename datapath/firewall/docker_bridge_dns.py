@@ -5,8 +5,6 @@ them. The agent of a host that was migrated from Weave Net therefore keeps them 
 because their containers use an address that no host firewall filters.
 """
 
-from __future__ import annotations
-
 from datapath.firewall import iptables_accept
 
 CHAIN = "INPUT"

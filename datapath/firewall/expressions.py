@@ -1,7 +1,5 @@
 """Parts of nftables rules. Matches and statements are in the JSON form of nft."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

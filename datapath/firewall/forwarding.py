@@ -9,8 +9,6 @@ The table stays after the last exposed address has gone, until `weave reset`. Th
 recorded in a sysctl, which survives a flush of the ruleset and ends at a reboot, exactly like the switch itself.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable, Iterator
 from pathlib import Path

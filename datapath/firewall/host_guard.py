@@ -20,8 +20,6 @@ so there `guard` drops translated connections too.
 Connections between the overlay and Docker's bridges need DNAT in both directions, as between two Docker networks.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Sequence

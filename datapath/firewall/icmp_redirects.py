@@ -6,8 +6,6 @@ use up the client's rate limit for ICMP errors, so it would not learn that a ser
 The kernel sends redirects if they are enabled for the device or for `all`. Both functions raise OSError.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Their rules come from `linked_bridges` and `nested_subnets`. A table exists only
 if the kernel supports it.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 

@@ -5,8 +5,6 @@ sysctl also lets containers reach programs that listen on loopback, and pose as 
 must therefore add `guard_rules` to its nftables table before it turns the sysctl on.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 SUBNET = "127.0.0.0/8"

@@ -8,8 +8,6 @@ affected, and only those are evicted.
 Source: `nf_tables_commit`, `nf_tables_valid_genid` in net/netfilter/nf_tables_api.c.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Callable

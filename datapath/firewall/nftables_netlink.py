@@ -1,7 +1,5 @@
 """Looks up and deletes nftables tables over netlink, which needs no subprocess and works where `nft` crashes."""
 
-from __future__ import annotations
-
 import struct
 
 from pyroute2.netlink import NETLINK_NETFILTER

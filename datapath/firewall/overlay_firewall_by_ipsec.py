@@ -12,8 +12,6 @@ Our policies are identified by their priorities. Source: ip-xfrm(8); `__xfrm_pol
 kernel, which check every UDP packet, including those of the VXLAN device.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterable, Iterator

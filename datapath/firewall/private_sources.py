@@ -1,7 +1,5 @@
 """The nftables sets of the source addresses that count as private (`NatRules.sources`), for any table."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 from typing import Any

@@ -7,8 +7,6 @@ The table applies DNAT from each port to the container's address (`datapath.fire
 from the table of `weave service`, which the agent overwrites from the replicated state.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from dataclasses import dataclass

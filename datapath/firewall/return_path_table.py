@@ -5,8 +5,6 @@ is exported, because their two hooks cost every packet time. Rewriting it keeps 
 no stream.
 """
 
-from __future__ import annotations
-
 import errno
 import re
 from ipaddress import IPv4Address, IPv4Interface

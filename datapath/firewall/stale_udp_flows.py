@@ -9,8 +9,6 @@ Clients control the number of flows, so the deletion runs on a thread of its own
 It inherits the network namespace of the caller, and the process waits for it before it exits.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 import traceback

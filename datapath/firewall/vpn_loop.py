@@ -4,8 +4,6 @@ They are part of the table of `datapath.firewall.nat`. Both directions are block
 address from which a packet arrives, and the other host may lack these rules.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from datapath.firewall.expressions import Json

@@ -4,8 +4,6 @@ They cover all IPsec in the network namespace, not only weavenet's. Source: the 
 Documentation/networking/xfrm_proc.rst.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 XFRM_STAT = Path("/proc/thread-self/net/xfrm_stat")

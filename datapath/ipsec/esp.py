@@ -18,8 +18,6 @@ weavenet uses ESP instead of WireGuard for three reasons:
 - ESP in transport mode adds at most 37 bytes to VXLAN. WireGuard adds 60 bytes, or 80 over IPv6.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from dataclasses import replace

@@ -6,8 +6,6 @@ guess which end is the client, so a network policy could block an allowed connec
 from a service's backend without reversing kube-proxy's DNAT, and the client would respond with a TCP reset.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

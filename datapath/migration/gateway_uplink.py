@@ -6,8 +6,6 @@ starts with an empty network namespace. This module connects that namespace to t
 connections through the veth pair, but the host forwards no new connections to the gateway.
 """
 
-from __future__ import annotations
-
 from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.routes import underlay_mtu
 from datapath.firewall import iptables_accept, nftables

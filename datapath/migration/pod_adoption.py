@@ -8,8 +8,6 @@ Every function is idempotent, and ignores pods that have exited. On a Docker hos
 interfaces with the `ip` command; this module uses netlink, because the agent's image has no `ip`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

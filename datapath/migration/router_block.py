@@ -6,8 +6,6 @@ The command line may not import `datapath`, so `adapters.shared.weave_net.firewa
     remove           removes the table once standard input is closed
 """
 
-from __future__ import annotations
-
 import sys
 
 from datapath.firewall import nftables

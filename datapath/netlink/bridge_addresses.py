@@ -4,8 +4,6 @@ weavenet marks its IPv4 addresses with an address label. IPv6 has no labels, so 
 flag IFA_F_NODAD, which administrators rarely set.
 """
 
-from __future__ import annotations
-
 import ipaddress
 
 from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_NODAD, IFA_F_STABLE_PRIVACY

@@ -1,7 +1,5 @@
 """Finds the bridges that `weave attach-bridge` has connected to ours, by the names of their veth pairs."""
 
-from __future__ import annotations
-
 from datapath.netlink.interfaces import Interface, find, interfaces
 
 OURS, THEIRS = "vethwebl", "vethwebg"

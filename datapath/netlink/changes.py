@@ -4,8 +4,6 @@ Every function works in the calling thread's network namespace, and raises OSErr
 `datapath.netlink.interfaces` reads the same objects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import ipaddress

@@ -9,8 +9,6 @@ miss an object that existed all along, which is common on hosts where containers
 retries, and if every attempt is interrupted, returns the entries of all attempts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

@@ -5,8 +5,6 @@ routes. This module therefore parses the messages itself, and reads only the att
 filtered before that, by the kernel where possible.
 """
 
-from __future__ import annotations
-
 import errno
 import functools
 import ipaddress

@@ -12,8 +12,6 @@ control how many there are.
 Importing pyroute2 takes about 0.3 s and 13 MB, so only the agent may import this module.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Awaitable, Callable, Iterable

@@ -10,8 +10,6 @@ because pyroute2 does not support XFRM.
 Source: linux/xfrm.h, linux/netlink.h; RFC 4303 (ESP), RFC 4106 (AES-GCM in ESP), RFC 7634 (ChaCha20-Poly1305).
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import sys

@@ -8,8 +8,6 @@ it through a socket in DIRECTORY.
 Secrets never appear on the command line, in the environment or in a core dump.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

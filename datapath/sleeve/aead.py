@@ -8,8 +8,6 @@ libsodium is called with C pointers, because PyNaCl's wrappers copy the data and
 8439; draft-irtf-cfrg-aegis-aead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cache

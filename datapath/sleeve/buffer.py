@@ -5,8 +5,6 @@ equally sized datagrams. The `memoryview` of each position in a batch is cached,
 as encrypting a small datagram.
 """
 
-from __future__ import annotations
-
 import sys
 
 from nacl._sodium import ffi

@@ -12,8 +12,6 @@ datagrams that together carry one large frame have consecutive counters, and are
     byte 8-15   the counter, little-endian; never reused within a session
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

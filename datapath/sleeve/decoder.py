@@ -6,8 +6,6 @@ messages, such as liveness probes, go to a second callback. Datagrams that are f
 and counted by reason. `datagram.py` describes the wire format.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from hmac import compare_digest

@@ -1,7 +1,5 @@
 """Counts the userspace tunnel's drops and errors by reason. The reasons are metric labels, so they must not change."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterable
 

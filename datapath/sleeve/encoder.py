@@ -10,8 +10,6 @@ The result is a batch of equally sized datagrams, of which the last may be short
 with UDP GSO (`UDP_SEGMENT`). `datagram.py` describes the wire format.
 """
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Iterator

@@ -9,8 +9,6 @@ If some of them are lost, `fix_run` corrects the headers so that the consecutive
 Source: virtio 1.2 §5.1.6; RFC 1071 and 1624 (checksums), 9293 (TCP), 8200 (IPv6).
 """
 
-from __future__ import annotations
-
 import struct
 
 VNET_SIZE = 10

@@ -4,8 +4,6 @@ The worker process of the userspace tunnel (the sleeve) calls `FrameReceiver.rea
 Datagrams from TCP streams (`streams`) go through the same decoder.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable

@@ -5,8 +5,6 @@ each frame, has `encoder.py` turn the frame into datagrams, and sends those over
 the same host are waiting, they share one datagram.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Protocol

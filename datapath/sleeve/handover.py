@@ -14,8 +14,6 @@ After a restart, the hosts negotiate new keys. They keep the old tunnel until th
 it for another 10 s.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

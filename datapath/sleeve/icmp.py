@@ -6,8 +6,6 @@ it. No error is sent in response to ICMP errors, non-initial fragments or multic
 and 1191 (IPv4, type 3 code 4), RFC 4443 §3.2 (IPv6, type 2).
 """
 
-from __future__ import annotations
-
 import struct
 
 from datapath.sleeve import frame

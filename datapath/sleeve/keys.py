@@ -10,8 +10,6 @@ may be at most one epoch ahead of what its receiver has seen.
 Source: the structure of HKDF (RFC 5869) with BLAKE2b (RFC 7693); the symmetric ratchet of Signal's Double Ratchet.
 """
 
-from __future__ import annotations
-
 from hashlib import blake2b
 
 from datapath.sleeve import aead, datagram

@@ -4,8 +4,6 @@ Heavy loss breaks the control connection, and each new connection has a new tunn
 tunnel, the worst links would never be reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 

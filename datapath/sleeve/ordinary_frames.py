@@ -8,8 +8,6 @@ The package includes binaries for x86-64 and ARM64. On other architectures, `loa
 everything.
 """
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import platform

@@ -21,8 +21,6 @@ up to 100 times per second. Other packets are fragmented, and reassembled at the
 Source: RFC 8899 (packetization layer path MTU discovery for datagrams); the search is binary, as in RFC 4821 §7.3.
 """
 
-from __future__ import annotations
-
 from datapath.sleeve.encoder import CAPACITY_MAX, CAPACITY_MIN
 
 INTERVAL_MS = 150

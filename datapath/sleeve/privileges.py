@@ -3,8 +3,6 @@
 Source: capabilities(7), prctl(2).
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 

@@ -4,8 +4,6 @@ The decoder calls `add` for each fragment, and gets the frame with the last one.
 neighbour sends only incomplete frames, the oldest are evicted, whichever tunnel they belong to.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from datapath.sleeve.frame import FRAME_SIZE_MAX

@@ -9,8 +9,6 @@ Control messages between agents need no window, because they are strictly ordere
 Source: RFC 6479, RFC 4303 §3.4.3.
 """
 
-from __future__ import annotations
-
 WINDOW = 16_384
 """Size of the window in counters. With 1 million small frames a second, 14 in each datagram, it covers 230 ms of
 reordering."""

@@ -8,8 +8,6 @@ the one at which each datagram has arrived, and a connected socket can be bound 
 Datagrams are never fragmented by IP; `pmtu.py` discovers how large they may be.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

@@ -5,8 +5,6 @@ and have large buffers. It therefore fills the pool before it drops privileges, 
 the pool is empty while no agent is running, existing sockets keep working and new connections wait.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Callable

@@ -7,8 +7,6 @@ block as well.
 Source: proc_pid_stat(5).
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

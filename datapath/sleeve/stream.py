@@ -14,8 +14,6 @@ Data that TCP does not accept immediately is queued. If the queue is full, frame
 containers' own TCP connections. Control messages are sent ahead of queued frames. The queue holds about 250 KB.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections import deque

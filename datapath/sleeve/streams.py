@@ -12,8 +12,6 @@ keys, and it authenticates every datagram individually. Up to 64 unauthenticated
 5 s each.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -6,8 +6,6 @@ It also enables checksum and segmentation offloads. The device must already exis
 Source: Documentation/networking/tuntap.rst, linux/if_tun.h.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

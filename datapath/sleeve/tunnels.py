@@ -6,8 +6,6 @@ exist for a while. Both of them receive, but frames are sent through the old tun
 work in both directions (make before break).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.ordered_set import OrderedSet

@@ -1,7 +1,5 @@
 """Generates the reference pages that are derived from the code: `python docs/reference/make.py`."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

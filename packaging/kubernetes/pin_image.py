@@ -3,8 +3,6 @@
 The release workflow runs `pin_image.py DIRECTORY NAME:TAG@sha256:DIGEST` after it has pushed the image.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import sys

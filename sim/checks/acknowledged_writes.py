@@ -5,8 +5,6 @@ the model in `sim.expected.writes`. A write counts if a host that must converge 
 not lost that disk since. Every exemption is a limit that the manual states.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Another command may undo it before the response is sent, so the effect must only
 between. I6, I26, I29 and I38 check the commands for DNS names, networks, policies, services and labels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

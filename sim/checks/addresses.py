@@ -10,8 +10,6 @@ I12 An address that users assigned manually to several containers ends up on exa
 `invariants` checks I2 and I3 after each event, and the other two at the end of a run, after faults have ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 

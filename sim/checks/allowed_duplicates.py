@@ -8,8 +8,6 @@ a reinstalled host allocates before its former peers reconnect.
 When a host learns of its removal is read from its facts, because that depends on gossip. I41 limits the delay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from core.effects import Effect, Execute, Persist

@@ -15,8 +15,6 @@ Which addresses a host owns and has leased is read from facts, because any divis
 that no part lacks an owner, and I8 that no lease outlives its container.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.facts.index import FactIndex

@@ -4,8 +4,6 @@ Users' commands say which exports keep it, and the return paths are those that t
 have. I39 checks that such an export does use the endpoints whose paths can work.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.kernel.nat_objects import Listener

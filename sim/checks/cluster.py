@@ -5,8 +5,6 @@ I16 After faults end, every host knows the labels of all pods and the network po
     still advertises the labels of a pod that has exited.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -21,8 +21,6 @@ required in these cases:
 - Reconnection takes longer, because an address has never responded, or more than eight hosts may be lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ A rule is a function that describes what is wrong at this moment, and omits what
 that it repeats without interruption until the rule's deadline is a violation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 

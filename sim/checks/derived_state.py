@@ -4,8 +4,6 @@ A memo knows which facts its function reads, but not whether it also reads other
 once it has changed. It leaves all memos as they were, so it does not change the run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

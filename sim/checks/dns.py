@@ -11,8 +11,6 @@ The periodic checks take reachability from the agent, because only that makes th
 detected. I30 and I40 compare the same records with the paths of the world.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -9,8 +9,6 @@ over its IP addresses. The checks are:
 - After faults end, ephemeral hosts that are gone own no addresses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.keys import RETIRED_PREFIX, read_link_key, read_retired_key

@@ -12,8 +12,6 @@ Parsing and `evaluate` are also the product's, because a second implementation w
 specification. The unit tests of `core/policy` cover them, and the kernel's maps come from a separate compiler.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass, replace

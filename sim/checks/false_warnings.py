@@ -7,8 +7,6 @@ false, so add one only together with the step or setting that causes it.
 `sim.run` calls this module once, after the hosts have converged and stayed so.
 """
 
-from __future__ import annotations
-
 from core.health.problems import Problem
 from core.replica import Replica
 from sim.expected.state import Violation

@@ -11,8 +11,6 @@ they lose their journals, whatever else fails.
 All of this follows from connections, requests and responses. It applies while a run has had only the `KNOWN_STEPS`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import combinations
 

@@ -8,8 +8,6 @@ turn. A host is exempt:
 - For a peer whose address and labels have not reached it, or whose address it knows twice. I41 limits the first case.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import permutations

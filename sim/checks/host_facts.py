@@ -4,8 +4,6 @@ Other hosts draw conclusions from their absence: that the host has left, is perm
 not maintain its facts about containers. What is due follows from the launch options and the API server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts import types

@@ -3,8 +3,6 @@
 After faults end, a host admits the containers of the subnets in which an operator has exposed it, and no others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.kernel.nat_objects import NatRules

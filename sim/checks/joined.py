@@ -8,8 +8,6 @@
 `networks` calls this module, and checks how the addresses are allocated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.types import JoinedRecord

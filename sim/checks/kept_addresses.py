@@ -5,8 +5,6 @@ same address in its network's subnet as in its previous run, unless one of the t
 the host may have lost its slot: it is ephemeral, was removed, lost its journal, or changed its ring.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from core.facts.keys import read_attachment_key

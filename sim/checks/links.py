@@ -12,8 +12,6 @@ I9 (all containers reach each other) is checked only once the links are stable.
 Which links a host needs is its own choice, because many graphs are valid. I9 and I30 check that the graph works.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from core.facts.index import FactIndex

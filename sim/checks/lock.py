@@ -7,8 +7,6 @@
 - After faults end, the facts of all hosts have every entry of the access list that any of them has ever had.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from core.effects import Effect, Send

@@ -5,8 +5,6 @@ those entries updated. This module makes containers on all hosts send to the add
 entry stays wrong for longer than `LIMIT_US`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.types import LinkRecord

@@ -13,8 +13,6 @@ What a host knows is read from its facts, because it depends on gossip, and the 
 and I38 check the result against the networks that the scenario names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from typing import NamedTuple

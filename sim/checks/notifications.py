@@ -4,8 +4,6 @@ Both have a periodic fallback: a comparison of digests every 10 s, and a dump of
 whose notifications are broken therefore still converges, and only a deadline below those intervals reveals it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.keys import link_key

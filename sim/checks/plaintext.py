@@ -4,8 +4,6 @@ A host that also has a password keeps the links to its members, but tells no str
 public and trusted follows from the scenario.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from ipaddress import ip_address, ip_network
 

@@ -9,8 +9,6 @@ server must forward no queries for a container that may reach no external addres
 attribute a contested address to either holder. I28 and I38 take them from the world.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import islice, product
 

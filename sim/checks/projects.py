@@ -6,8 +6,6 @@ exactly if it does not run as all hosts have placed it. The truth comes from Doc
 For I6, the agent says which hosts are unreachable at this instant. I30 and I40 compare that with the world.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from core.compose.declared import project_records

@@ -9,8 +9,6 @@
 The network is calm while no path has a fault, and all running hosts work and have no dead connection.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import combinations

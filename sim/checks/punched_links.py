@@ -4,8 +4,6 @@ Whether two hosts can be linked follows from their options, their NATs and their
 after convergence, and allows for the longest backoff. `punch_deadlines` checks how soon it happens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations
 

@@ -10,8 +10,6 @@
 The agent decides when it purges, so the first rule follows its list. What must survive comes from the writers' disks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from core.effects import Effect, Persist

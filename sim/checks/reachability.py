@@ -11,8 +11,6 @@ The checks trace test frames through a model of the datapath (`sim.world.packets
 each kernel operation and periodically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.config import Recovered

@@ -9,8 +9,6 @@ Attachments are read from their host's facts, because a crash may lose the respo
 checks that the acknowledged ones are among them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import pairwise
 

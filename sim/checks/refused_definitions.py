@@ -14,8 +14,6 @@ Every policy of a step is valid: it is a sample, or its scenario has been reject
 and target, so only those of an ordinary form count as valid.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field

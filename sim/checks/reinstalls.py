@@ -11,8 +11,6 @@ peers reconnect, it allocates provisional addresses, which may already be in use
   become final.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.causes import Mark

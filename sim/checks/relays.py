@@ -4,8 +4,6 @@ The links are the open connections that firewalls let frames through. The routes
 `final_state` calls this module after convergence. Before that, `RULES` apply while the network is calm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import permutations
 

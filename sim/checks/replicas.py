@@ -10,8 +10,6 @@ I4 compares hosts with each other, so it cannot notice a mistake that all of the
 agent can report the sizes of its queues.
 """
 
-from __future__ import annotations
-
 from core.facts.index import FactIndex
 from core.facts.types import NAMES, AddressRecord
 from core.ipam.allocation.pending_allocations import PENDING_MAX

@@ -14,8 +14,6 @@ Its DNS relay never forgets a name of the container that it shares a network of 
 `invariants` calls this module after each kernel operation, and periodically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.defaults import IFNAME

@@ -10,8 +10,6 @@ between them. As the manual says, that ends if a host is connected or launched t
 from an older backup, or if a host leaves before the connections have closed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import combinations

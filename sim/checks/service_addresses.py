@@ -5,8 +5,6 @@ each service that it listens for. It may lack one only if no host can grant it (
 room in that network (`availability`). `service_availability` requires the forwarding once the address is there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.types import Subnet, cidr_of

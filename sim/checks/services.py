@@ -4,8 +4,6 @@ The rules of I39 then hold without any delay. In addition, every host knows exac
 and no port forwards to anything but the containers that its service names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.kernel.objects import ContainerAddress

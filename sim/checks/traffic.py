@@ -5,8 +5,6 @@ receiver's MAC address directly, as with a route that was added by hand. The sce
 on. Containers with a conflict that hosts must report (I2, I26) are not compared.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import product

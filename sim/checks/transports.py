@@ -3,8 +3,6 @@
 The expectation follows from the hosts' options, their kernels' features, and the NATs and firewalls between them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import permutations
 

@@ -5,8 +5,6 @@ scenario's steps, never from what an agent believes. The exemptions are in `is_w
 for links, and in `_may_connect` for hosts that are not connected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import combinations
 from math import inf

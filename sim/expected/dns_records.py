@@ -3,8 +3,6 @@
 A simulation never adds the same name twice, so a removed name that still resolves is always an error.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 

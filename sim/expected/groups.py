@@ -1,7 +1,5 @@
 """The groups that hosts form through their connection targets, on which the effect of `weave forget` depends."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 Pair = tuple[int, int]

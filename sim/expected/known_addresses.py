@@ -1,7 +1,5 @@
 """Tracks the addresses at which hosts must remember each other, because they have been connected there."""
 
-from __future__ import annotations
-
 from sim.world.host import Host
 from sim.world.tcp_connections import Network
 

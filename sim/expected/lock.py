@@ -1,7 +1,5 @@
 """The reference model of the network lock: what operators have issued, and what each host has heard."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from core.ordered_set import OrderedSet

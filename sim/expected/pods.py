@@ -3,8 +3,6 @@
 That is the label of the last change that the pod's host acknowledged. While a change is pending, none is expected.
 """
 
-from __future__ import annotations
-
 
 class ExpectedPods:
     """The labels of pod containers, by host and name."""

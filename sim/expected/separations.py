@@ -1,7 +1,5 @@
 """Tracks which hosts may be apart, because `weave forget` has printed that it separates them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from sim.expected.groups import Pair

@@ -4,8 +4,6 @@ It records whether each service must exist, and to which containers it must forw
 changes it. Once a second host exports it, any host may change it, and `sim.expected.writes` alone says what to expect.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.ordered_set import OrderedSet

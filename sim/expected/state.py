@@ -5,8 +5,6 @@ That is the case if an operator has declared the host dead and the host has not 
 launched with different IP ranges. Such duplicates are recorded, and every host must eventually report them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Tracks the targets that each host has for certain, from its launches and from the commands that it was given."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from core.events import Connect, Forget

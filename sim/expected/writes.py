@@ -4,8 +4,6 @@ This is the reference model of invariant I29 (`sim.checks.acknowledged_writes`).
 knows nothing of the product's revisions, IDs or choice of a winner. A value is what users see of a definition.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -7,8 +7,6 @@ An engine determines where seeds run: in this process (required when a test inje
 worker processes, or on a Dask cluster. The results are identical, because each run is a function of its seed.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import closing

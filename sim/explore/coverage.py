@@ -4,8 +4,6 @@ The marked paths are in `core.coverage_marks`; an action is a user request or a 
 listed first, because the simulator has not tested it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 

@@ -5,8 +5,6 @@ run the same code as the client, isolates seeds that kill their worker, and subm
 workers busy.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator

@@ -5,8 +5,6 @@ is replaced. Workers are spawned, not forked, so the parent can be a notebook or
 Unix session (`setsid`), so Ctrl-C reaches only the parent.
 """
 
-from __future__ import annotations
-
 import os
 import selectors
 import signal

@@ -1,7 +1,5 @@
 """Progress output for a batch of simulations: a progress bar on a terminal, and an occasional line elsewhere."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from typing import TextIO

@@ -5,8 +5,6 @@
 The worker first writes `ready`. It exits at the end of its input, so it outlives its parent by at most one simulation.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

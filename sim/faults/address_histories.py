@@ -3,8 +3,6 @@
 A history is a function that yields actions, and between them the milliseconds to wait.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

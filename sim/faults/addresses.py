@@ -1,7 +1,5 @@
 """The simulated IPAM workload: users allocate any address, claim a specific one, and release addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

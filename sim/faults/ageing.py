@@ -3,8 +3,6 @@
 A few machines take the place of any number of hosts, because each gets a new peer name when it is replaced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial

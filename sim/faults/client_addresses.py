@@ -1,7 +1,5 @@
 """Simulates exports that keep the client's address, and containers whose own routing overrides their return paths."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ As in a cloud, a node is deleted only when its machine is down. If the machine c
 same name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

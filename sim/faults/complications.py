@@ -1,7 +1,5 @@
 """Adds situations to the long partition of `swarm` (`sim.faults.outages`) that random steps almost never produce."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Simulates users who write one policy or service on both sides of a partition, or straight after a restart."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The simulated container workload: containers attach, detach and exit, addresses move, and DNS names change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

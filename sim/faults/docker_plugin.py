@@ -13,8 +13,6 @@ The user in the expected state is the holder, and it exists for as long as Docke
 Source: `adapters/docker_plugin/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Simulated faults for `--ephemeral` hosts: shutdowns, suspends, disappearances and long partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial

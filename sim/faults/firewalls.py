@@ -1,7 +1,5 @@
 """Simulates middlebox faults: firewalls that block a transport, and NATs that lose their mappings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ No host is told how many there are, so the first has a quorum of one, and each o
 before anything else happens. `sim.faults.address_histories` has the outages at that moment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

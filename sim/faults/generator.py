@@ -5,8 +5,6 @@ provides that state, a random number generator, and a `Schedule` for follow-up a
 `injection` schedules the generators of faults, `workload` those of user requests, and `sim.run` processes the schedule.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections import Counter

@@ -4,8 +4,6 @@ A history ends with a restart of all agents, which shows whether the hosts still
 rightly remain apart, so an operator finally connects them, and the run can converge.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Simulates the outages of a home: the internet line fails, and then the LAN, or the power of all its machines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from itertools import permutations

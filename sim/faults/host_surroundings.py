@@ -1,7 +1,5 @@
 """What surrounds a simulated host: a VPN that carries its traffic, and Docker networks with reserved addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

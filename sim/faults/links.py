@@ -1,7 +1,5 @@
 """Simulates network faults: partitions, latency, packet loss, throttling, corruption, and broken connections."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 

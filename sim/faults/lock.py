@@ -4,8 +4,6 @@ The scenario's `core` hosts always remain members. The others join with valid an
 return with their old disks, new keys or new names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

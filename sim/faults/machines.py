@@ -1,7 +1,5 @@
 """Simulates process, machine and clock faults: crashes, power failures, pauses, upgrades, clock steps and drift."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 

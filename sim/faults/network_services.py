@@ -1,7 +1,5 @@
 """Simulates `weave service` and `weave expose` with `--network`. `sim.faults.services` binds and removes services."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Simulated `weave` commands: `expose`, `hide`, `connect`, `forget`, `reset`, and launches with other IPAM options."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

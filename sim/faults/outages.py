@@ -6,8 +6,6 @@ up on it, containers start on both sides, and a host asks for an address that a 
 the situations of `sim.faults.complications`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial

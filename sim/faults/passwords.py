@@ -1,7 +1,5 @@
 """The simulated operator action that changes the network password on a host."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

@@ -4,8 +4,6 @@ Random faults overlap, and the deadlines of I52 and I53 apply only to a calm net
 an operator follows `docs/how-to/homes.md`. Each episode then waits until the homes are linked again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 

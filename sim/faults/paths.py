@@ -1,7 +1,5 @@
 """Simulates an operator who changes the paths between hosts, or the options that choose them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

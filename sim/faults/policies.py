@@ -1,7 +1,5 @@
 """Simulates users who apply and remove network policies (`weave policy`) and change container labels."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The project has a database, a web server and a job. Its containers are those of 
 stop, restart and lose power like any other.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Simulates Docker containers that start, fail their health checks, flap, stop and are removed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial

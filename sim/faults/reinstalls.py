@@ -4,8 +4,6 @@ That host is launched without a list of peers, so it assumes that the network is
 other hosts reconnect, and may assign addresses that are already in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import partial

@@ -8,8 +8,6 @@ There are two such windows, and uniformly random faults would almost never hit e
   module partitions the network, crashes a running host, or restarts the hosts that are being removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Simulates the restore of a server that dials no peer, and that runs on its backup before any peer is back."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

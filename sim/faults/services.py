@@ -1,7 +1,5 @@
 """Simulates users who create, change and remove load-balanced ports (`weave service`), and unresponsive backends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

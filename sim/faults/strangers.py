@@ -1,7 +1,5 @@
 """The simulated fault in which a machine on the internet tries to join without a password."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The simulated use of subnets inside the allocation range, which allocations in the whole range must avoid."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

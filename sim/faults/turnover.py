@@ -4,8 +4,6 @@ The steps apply to any host, even if that splits the network for good. The gener
 chooses only a host whose change the others can survive, given the addresses that they know.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial

@@ -4,8 +4,6 @@ Hosts appear by nickname, never by peer name or underlay address. A kind of fact
 one from a newer version, is shown by its key and fields, so nothing is omitted.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import fields

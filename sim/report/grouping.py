@@ -4,8 +4,6 @@ A burst is more than `FEW` messages in quick succession, with the same sender, r
 messages, which carry neither replicated records nor requests, are mostly omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Summarizes the current state of every simulated host in a few lines, like `weave status` for a whole cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.ipam.address_range import amount

@@ -4,8 +4,6 @@ Unlike invariant I30, this looks at all pairs of hosts, whether or not they have
 only reads the world, so a recorded run is the same as one that is not recorded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import combinations, permutations

@@ -5,8 +5,6 @@ last entry that it records. It keeps all of the scenario's steps, agent starts, 
 newest messages, disk writes and kernel operations. Runs without a report have no recorder, and no overhead.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from operator import attrgetter

@@ -1,7 +1,5 @@
 """One-sentence summaries of a simulation scenario and of its result, including any violated invariant."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@
 arrange them. All times are virtual microseconds since the start of the run.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import TypeVar

@@ -7,8 +7,6 @@
 The output is deterministic, byte for byte.
 """
 
-from __future__ import annotations
-
 from html import escape
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The layout follows the log of VOPR, TigerBeetle's simulator. The output is deterministic, byte for byte.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 

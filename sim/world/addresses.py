@@ -1,7 +1,5 @@
 """The underlay addresses of simulated hosts, which change when a host is renumbered."""
 
-from __future__ import annotations
-
 from sim.world.names import address_of, nat_address_of
 
 FIRST_SPARE = 5_000

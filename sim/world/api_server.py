@@ -6,8 +6,6 @@ use the server to agree on how the IP range is initially divided among hosts: th
 object serves all simulated clusters, so an outage or a slowdown affects them all.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

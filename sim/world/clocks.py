@@ -3,8 +3,6 @@
 All arithmetic is in integer microseconds of virtual time, so rounding does not depend on the platform.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

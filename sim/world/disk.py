@@ -13,8 +13,6 @@ As a fault, a disk can be set to ignore fsync. It then acknowledges commits that
 failure can lose synced commits, too. No host can recover from that on its own.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The Docker daemons of simulated hosts, the watchers that report their containers, DNS relays and discovery."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ An endpoint is healthy if a container has its address, and the program in that c
 simulated host overlaps a named network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from core.effects import CheckEndpoints

@@ -7,8 +7,6 @@ derivation inputs. `tests/kernel/firewall/test_overlay_firewall.py` and `tests/k
 real kernels.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ the eBPF programs learn and the changes that other programs make. `packets` uses
 `tests/kernel/test_driver_contract.py` runs the same tests against the fake and the real driver.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 

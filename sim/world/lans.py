@@ -6,8 +6,6 @@ another site has. Only hosts on a LAN report their underlay addresses to their a
 A rented server also has a public address on its interface. Its private address is then reachable only from its LAN.
 """
 
-from __future__ import annotations
-
 from core.events import UnderlayChanged
 from core.ordered_set import OrderedSet
 from sim.world.addresses import Addresses

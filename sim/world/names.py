@@ -1,7 +1,5 @@
 """Defines the names and addresses of simulated hosts, namespaces, containers and software versions."""
 
-from __future__ import annotations
-
 from core.defaults import DNS_DOMAIN
 from core.types import PeerName
 

@@ -3,8 +3,6 @@
 Source: the mapping behaviours of RFC 4787, section 4.1; the timeouts of Linux's connection tracking.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from zlib import crc32

@@ -5,8 +5,6 @@ sends notifications for links, and for the addresses and rules of `weave expose`
 subscribes to. It sends none for changes inside a namespace or an eBPF map.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 

@@ -5,8 +5,6 @@ packet opens a connection. Not modelled: replies, link-local addresses, containe
 all but `host_admits`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple, cast

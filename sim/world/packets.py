@@ -11,8 +11,6 @@ and the bridge's own learning, which has no effect because every endpoint has a 
 with `is_non_ip` are filtered (`packet_filter`); other frames test forwarding alone.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A path can be installed in a network namespace that exists and has the address. 
 the namespace. It does not work while the container diverts its replies.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from core.effects import EnsureReturnPaths

@@ -3,8 +3,6 @@
 The kernel's objects show such an interface as the agent has configured it. This is what it really has.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRoute

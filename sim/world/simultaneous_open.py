@@ -6,8 +6,6 @@ attempt, and so does a connection with the same ports that they have not seen cl
 because no router does hairpinning.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

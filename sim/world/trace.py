@@ -3,8 +3,6 @@
 Two runs are identical if their hashes are equal. Large messages appear as fingerprints.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from hashlib import blake2b

@@ -8,8 +8,6 @@ of each hop. A `probe` or `trace` does not, because it shows where the forwardin
 again.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 Imports inside functions count too.
 """
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What follows from facts is a `Memo` or an `Index` (`core.facts.derived`). These files follow the facts by hand."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

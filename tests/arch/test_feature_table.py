@@ -1,7 +1,5 @@
 """Checks the table of features in `CONTRIBUTING.md` against the source tree."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A message that suggests a forced reset says in the same line what that destroys."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Checks the source tree against the import and determinism rules in `house_rules.py`, and tests those rules."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Lists the modules that are run by name. Neither an import nor the type checker notices when one of them moves."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.tools.compose.transfer.ssh import RECEIVER

@@ -1,7 +1,5 @@
 """Only the agent may load pyroute2: the import takes about 0.3 s and 13 MB."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Only the modules that convert old data, or refuse old hosts, may know the releases."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`setup.sh` waits while another apt process holds a lock. The real apt-get runs, on a private and empty state."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

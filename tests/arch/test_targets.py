@@ -1,7 +1,5 @@
 """Every test belongs to one `make` target, and the summary of a run hides no failure."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

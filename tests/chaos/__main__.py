@@ -3,8 +3,6 @@
 The first seed is random and printed. The logs of each failing seed are kept in `build/chaos`.
 """
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import shutil

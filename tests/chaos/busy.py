@@ -1,7 +1,5 @@
 """Keeps the containers that no command touches busy with pings and lookups, and records what they lose."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Compares what users see of the network with Docker's view of its containers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor

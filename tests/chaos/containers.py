@@ -1,7 +1,5 @@
 """The ways to attach a container, and Docker's view of the containers, with which the network must agree."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.chaos.probes import Namespace, get_json

@@ -3,8 +3,6 @@
 The source is "When a part is down" in docs/explanation/overview.md.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a seed chooses: the features in use, and each round's fault and Docker commands. Nothing here does I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from random import Random

@@ -3,8 +3,6 @@
 The test opens its sockets in their network namespaces, because `docker exec` would cost a hundred times more CPU.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import http.client

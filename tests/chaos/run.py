@@ -1,7 +1,5 @@
 """Plays a plan on real hosts, prints each step, and fails at the first round after which something is wrong."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor

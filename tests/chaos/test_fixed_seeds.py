@@ -1,7 +1,5 @@
 """A short sample of `make chaos`. Features and faults are named, so that new ones do not change what it covers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 It runs on a test host: `python3 - NAME`.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

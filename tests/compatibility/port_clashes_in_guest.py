@@ -3,8 +3,6 @@
 It writes the result of each script to DIRECTORY/seen.json, and that of the probe for cleared marks beside it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

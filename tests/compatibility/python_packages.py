@@ -3,8 +3,6 @@
 weavenet itself is not installed. It runs from the checkout through `PYTHONPATH`, so that checkouts can share the cache.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

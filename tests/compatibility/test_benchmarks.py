@@ -1,7 +1,5 @@
 """Every benchmark still runs, at its smallest size, and prints figures. The figures themselves are not judged."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

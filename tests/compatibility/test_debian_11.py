@@ -1,7 +1,5 @@
 """Tests the container image and the `weave` script on Debian 11, whose Python and libc are too old for the package."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 This kernel has no IPv4 nftables support, so the password test also covers the fallback that blocks unencrypted VXLAN.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the oldest allowed libraries on the oldest supported Python. All other tests use the newest of both."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that the verifier of Debian unstable's kernel accepts every eBPF program, with a margin for later kernels."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 nft up to 1.1.1 crashes on sets that 1.1.2 or later has created.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs Docker tasks under conda-forge's Nomad, with the manual's settings, on a host without a route to the outside."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

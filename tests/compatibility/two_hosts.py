@@ -4,8 +4,6 @@ It launches the hosts twice without a password and once with one, and tests conn
 writes the results to DIRECTORY/seen.json, which the calling test checks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

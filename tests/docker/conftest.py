@@ -1,7 +1,5 @@
 """The fixture that the Docker tests share: one real Docker daemon behind weavenet's Docker API proxy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

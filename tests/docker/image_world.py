@@ -1,7 +1,5 @@
 """Builds the agent's container image once for all tests that need it."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 import sys

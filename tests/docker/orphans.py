@@ -4,8 +4,6 @@ To use it, import `no_orphans` and define a fixture `docker` with the members `l
 own socket, as `unix://PATH`). For several daemons, override `checked_hosts`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Test hosts with a real Docker daemon and the network plugin, and a fixture that checks them for leaks."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -4,8 +4,6 @@ The daemon listens on its Unix socket and on TCP with TLS, which is set in its c
 a Unix socket and on plain TCP.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

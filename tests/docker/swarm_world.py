@@ -4,8 +4,6 @@
 the tests.
 """
 
-from __future__ import annotations
-
 import os
 import secrets
 import signal

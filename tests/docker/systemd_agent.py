@@ -1,7 +1,5 @@
 """Launches and inspects an agent under a real systemd. The `host` fixture provides the machine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Its disk is a directory that holds `/etc` and `/var/lib`, and survives a simulat
 and `boot` lets systemd start the enabled units with an empty `/run`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -4,8 +4,6 @@ It runs as a separate process, `systemd systemd_socket.py SOCKET PROGRAM WORDSâ€
 the Python interpreter. The program inherits the socket as in sd_listen_fds(3). SIGTERM stops both processes.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import shutil

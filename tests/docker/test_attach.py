@@ -1,7 +1,5 @@
 """`weave attach` with containers of a real Docker daemon, by name and by id."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests Docker Compose without Swarm: services deployed separately on different hosts resolve each other by name."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests with a real systemd that an `--ephemeral` host returns its free addresses only when the machine shuts down."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

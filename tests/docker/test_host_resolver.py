@@ -1,7 +1,5 @@
 """Tests how an exposed host's programs resolve containers, on a host that boots a real systemd-resolved."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests the agent as a Docker container: every `weave` command works as it does when the agent runs on the host."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

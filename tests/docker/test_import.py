@@ -1,7 +1,5 @@
 """Tests migration from Weave Net: running containers keep their interfaces, IP addresses and DNS names."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

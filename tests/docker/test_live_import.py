@@ -3,8 +3,6 @@
 The recordings are of Weave Net 2.8.1 on three hosts. `tests/migration` runs the same steps against the real one.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator

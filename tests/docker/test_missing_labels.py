@@ -1,7 +1,5 @@
 """Follows the advice of `weave doctor` for a container that was attached without its labels."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Containers on a Docker network with a custom bridge name cannot reach the agent's peer port."""
 
-from __future__ import annotations
-
 import os
 import socket
 

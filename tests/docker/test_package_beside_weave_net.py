@@ -1,7 +1,5 @@
 """Installing and purging the Debian package leaves Weave Net's script, unit and settings alone."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the Docker network plugin (`docker run --net=weave`) with real Docker daemons on two hosts."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

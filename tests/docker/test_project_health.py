@@ -1,7 +1,5 @@
 """Tests that a placed Compose project is healthy only if it runs as it was placed, with real Docker and a browser."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

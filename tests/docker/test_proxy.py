@@ -1,7 +1,5 @@
 """Tests the Docker CLI through the Docker API proxy: commands work as usual, and containers join the overlay."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,7 +1,5 @@
 """Tests access control of the proxy for a Docker daemon on TCP, and that `eval $(weave env)` selects the proxy."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 

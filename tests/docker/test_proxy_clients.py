@@ -1,7 +1,5 @@
 """Tests the Docker API proxy with docker-py, BuildKit's client and old Docker clients, against a real daemon."""
 
-from __future__ import annotations
-
 import gc
 import io
 import os

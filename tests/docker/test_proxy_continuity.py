@@ -1,7 +1,5 @@
 """Tests that Docker commands continue or wait, but never fail, while the agent or proxy crashes or is replaced."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,8 +3,6 @@
 They include shared network namespaces and volumes, committed images, health checks, and settings in a start request.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

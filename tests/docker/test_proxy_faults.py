@@ -1,7 +1,5 @@
 """Tests the Docker API proxy with faulty clients, daemons and agents: clients get valid responses, nothing leaks."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the Docker API proxy with TLS towards both the client and the daemon, and with several listen addresses."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that shared DNS names follow the state of real Docker containers, and what the doctor reports about them."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Tests the managed Docker plugin on a three-node swarm: containers and services communicate across hosts."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the agent's systemd unit under a real systemd: launch, upgrade, crash and reboot."""
 
-from __future__ import annotations
-
 import json
 import time
 

@@ -3,8 +3,6 @@
 The project has an unhealthy replica, a database that runs on two hosts, and a replica on a host that has lost power.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

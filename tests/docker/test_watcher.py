@@ -1,7 +1,5 @@
 """Tests that addresses and DNS names follow the Docker container lifecycle, including events that the agent missed."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from collections.abc import Iterator

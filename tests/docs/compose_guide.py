@@ -4,8 +4,6 @@ The registry runs on the router, as the hosts' mirror of Docker Hub. The laptop 
 the server directly. Each machine has a private `/root`.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 Run it as root, after `./setup.sh .venv test`, whenever the version or the web UI's appearance has changed.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path

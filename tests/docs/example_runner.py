@@ -1,7 +1,5 @@
 """Runs one command block of the manual and checks its output. Tests that do so import `pytestmark` from here."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

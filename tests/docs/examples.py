@@ -18,8 +18,6 @@ a block:
     <!-- varies: REGEX -->       above expected output: what the expression matches may differ, in addition to `VARYING`
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 

@@ -3,8 +3,6 @@
 The ACME server is Pebble, Let's Encrypt's server for tests. It runs on the router, and validates challenges.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Runs the tutorial of `weave lab` on a machine whose own Docker daemon and agent must stay unchanged."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

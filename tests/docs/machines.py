@@ -5,8 +5,6 @@ work unchanged. The hosts resolve each other as host1, host2 and host3. Containe
 busybox, so no registry is needed.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

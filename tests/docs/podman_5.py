@@ -3,8 +3,6 @@
 The test machine may have another version of Podman installed, so each shell is pointed at this one.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 

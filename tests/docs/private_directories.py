@@ -1,7 +1,5 @@
 """Shell commands for a test host's private directories, such as `/root`, which may contain this checkout."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

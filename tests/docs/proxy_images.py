@@ -1,7 +1,5 @@
 """Container images of real Traefik, nginx and Prometheus."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

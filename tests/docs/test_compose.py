@@ -3,8 +3,6 @@
 The tests share the machines. Each begins as the guide's pages do, with a freshly spread project.
 """
 
-from __future__ import annotations
-
 import configparser
 import shlex
 import tomllib

@@ -3,8 +3,6 @@
 Each test begins with the database on `home1`. The server reaches that host through a forwarded port of the home router.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Runs the commands in the tutorials and how-to guides on fresh hosts, and checks their output."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs the first tutorial with a NAT, and with real Docker, Compose, Traefik and an ACME server."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

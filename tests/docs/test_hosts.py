@@ -3,8 +3,6 @@
 Each test ends with a restart of all agents, because a split shows only when the connections have closed.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Iterator

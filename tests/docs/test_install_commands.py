@@ -1,7 +1,5 @@
 """Docker is a prerequisite. Debian's packages would remove those from Docker's own repository, and stop containers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the guide for laptops: a booted host with systemd-resolved, behind a NAT, and real Compose and Redis."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Tests the annotations of code blocks in the documentation: each block either runs or is marked as not run."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs the commands of `multicast.md` with real Cyclone DDS and Avahi on two hosts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

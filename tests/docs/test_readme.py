@@ -1,7 +1,5 @@
 """Runs README's commands on two hosts, with real Docker and Compose."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 from pathlib import Path

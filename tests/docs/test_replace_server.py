@@ -1,7 +1,5 @@
 """Runs the recipe that replaces the server, with real agents and a NAT, and then removes a home's target."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs the commands of `reverse-proxy.md` with real Traefik, nginx and Prometheus, and disturbs the hosts."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """Runs the recipes for services on Compose networks with a NAT, and with real Docker, Compose, Traefik and Redis."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

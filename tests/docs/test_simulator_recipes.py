@@ -1,7 +1,5 @@
 """Runs the examples that the simulator's tutorial only describes, and compares their output with the recipe's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

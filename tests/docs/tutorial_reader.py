@@ -1,7 +1,5 @@
 """Follows the first tutorial, or another page on its machines, as a reader does."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make endurance`: runs three real hosts under steady use, and fails if anything breaks or grows with age."""
 
-from __future__ import annotations
-
 import argparse
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Repeats one kind of work at a fixed rate on its own thread, and records its cost and its failures."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """TCP connections whose two ends both belong to the test, so that either end can speak first."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress

@@ -3,8 +3,6 @@
 The first quarter of a run is its warm-up. Of the rest, the median of the last third is compared with that of the first.
 """
 
-from __future__ import annotations
-
 import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Presents a run's figures as text and as an SVG chart."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from tests.endurance.activity import Kind

@@ -1,7 +1,5 @@
 """Keeps a site busy for some minutes, prints its figures, and returns what went wrong."""
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads what weavenet's processes use from `/proc`, and what the activities have done so far."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """A small site: three hosts, one behind NAT, with a Compose project, services, a policy and a dead name server."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

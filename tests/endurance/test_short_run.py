@@ -1,7 +1,5 @@
 """A short run of `make endurance`, which is long enough to fill the connection table of a small host."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

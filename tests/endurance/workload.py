@@ -1,7 +1,5 @@
 """What the site's containers, its monitor and its operator do all day."""
 
-from __future__ import annotations
-
 import http.client
 import itertools
 import re

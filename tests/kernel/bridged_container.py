@@ -1,7 +1,5 @@
 """A host without an agent whose containers are on the overlay and on a bridge like Docker's."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A container that takes no part in a test's traffic, and reports the unicast frames for others that reach it."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 

@@ -1,7 +1,5 @@
 """Fixtures for the tests in all subjects of the datapath."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Test hosts for the datapath: network namespaces that the kernel driver configures directly, without an agent."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

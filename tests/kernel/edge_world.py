@@ -1,7 +1,5 @@
 """A test network for `weave expose`: three real agents in a line, and an external machine linked to two of them."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """An exposed host with an uplink, and helpers that start and count UDP flows through its services."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 from collections import Counter

@@ -1,7 +1,5 @@
 """Sample iptables rules of other software, such as Docker and kube-proxy, in `iptables-save` format."""
 
-from __future__ import annotations
-
 DOCKER = (
     "-N DOCKER",
     "-N DOCKER-ISOLATION-STAGE-1",

@@ -1,7 +1,5 @@
 """A host with a bridge like `docker_gwbridge`, whose containers send frames of their own."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

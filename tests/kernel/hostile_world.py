@@ -1,7 +1,5 @@
 """A test network of two agents and a hostile third host, with helpers to sniff, spoof and flood packets."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """Rules like those of kube-proxy 1.20 (iptables) and 1.33 (nftables), reduced to one endpoint for each service."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

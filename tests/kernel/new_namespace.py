@@ -1,7 +1,5 @@
 """Runs a test in a network namespace of its own, which has the veth pair `eth0` and `peer0`."""
 
-from __future__ import annotations
-
 import functools
 import json
 import subprocess

@@ -3,8 +3,6 @@
 `ping` itself drops replies if it is not scheduled for a sixth of a second, which happens on a busy machine.
 """
 
-from __future__ import annotations
-
 import contextlib
 import select
 import socket

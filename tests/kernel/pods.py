@@ -1,7 +1,5 @@
 """A pod whose container end belongs to its runtime, on the fake kernel and on the real one."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import select

@@ -8,8 +8,6 @@ The container on B reaches A's address `underlay_ip` through B's IP stack, which
 another node.
 """
 
-from __future__ import annotations
-
 import functools
 import socket
 from collections.abc import Callable, Iterable, Mapping

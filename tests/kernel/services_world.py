@@ -1,7 +1,5 @@
 """A test network for port forwarding: two hosts with containers, and two external machines linked to the first."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -3,8 +3,6 @@
 The stub copies frames between TAP devices, without encryption or UDP.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

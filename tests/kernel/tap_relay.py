@@ -1,7 +1,5 @@
 """A stub of the sleeve (the userspace transport) that copies frames directly between several hosts' TAP devices."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

@@ -1,7 +1,5 @@
 """An interface that exists is never missing from a dump, because its addresses and names would be released."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

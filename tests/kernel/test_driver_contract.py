@@ -1,7 +1,5 @@
 """Contract tests that run against both the simulator's fake kernel and the real kernel, to keep the fake accurate."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import replace

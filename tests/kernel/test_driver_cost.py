@@ -1,7 +1,5 @@
 """A new host costs the same number of kernel operations however many there are, and an idle host needs none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests with real frames that each address on Docker's gateway bridge stays with its port."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

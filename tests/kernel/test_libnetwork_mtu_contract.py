@@ -1,7 +1,5 @@
 """Contract tests for the MTU of Docker's veth pairs, against the fake kernel and the real one."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

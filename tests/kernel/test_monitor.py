@@ -1,7 +1,5 @@
 """Tests which changes of interfaces the monitor reports."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

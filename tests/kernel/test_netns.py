@@ -1,7 +1,5 @@
 """Tests that functions run in another network namespace, and that the calling thread always returns from it."""
 
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the table that closes the bridge ports of starting containers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Contract tests for container ends that belong to their runtime, against the fake kernel and the real one."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

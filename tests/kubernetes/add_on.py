@@ -1,7 +1,5 @@
 """A Kubernetes test cluster with weavenet installed from the manifest that users apply."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

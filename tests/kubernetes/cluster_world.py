@@ -4,8 +4,6 @@ Each is a `ClusterMachine`. The nodes run the real containerd, kubelet and kube-
 the bridge and runs no pods. The cluster changes nothing outside its directory, and has no external connectivity.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The fixtures for the Kubernetes programs and the cluster that the tests in this directory share."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

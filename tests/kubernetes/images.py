@@ -4,8 +4,6 @@
 namespaces.
 """
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

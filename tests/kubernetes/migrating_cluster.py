@@ -1,7 +1,5 @@
 """A cluster that runs Weave Net's add-on or a stand-in for it, and the steps of its migration."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Creates test pods and services, and probes connectivity from a pod's network namespace without `kubectl exec`."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

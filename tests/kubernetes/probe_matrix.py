@@ -10,8 +10,6 @@ clients. Every pair is probed directly and through a service:
 The UDP probes are one-way, so a single datagram that gets through is noticed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -8,8 +8,6 @@ minutes. The results are cached (`download_cache.py`).
 `WEAVE_KUBERNETES=1.29` selects a release. With `micromamba`, any release on conda-forge can be selected.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

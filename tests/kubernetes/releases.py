@@ -3,8 +3,6 @@
 Everything else is the same from 1.20 on. Source: the release notes of each version.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@
 its name makes it run before the shared one starts. Its tests run in file order, and only the last one migrates a node.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

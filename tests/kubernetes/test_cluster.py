@@ -3,8 +3,6 @@
 The tests share one cluster and run in file order: one of them kills a node, and the last one uninstalls weavenet.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

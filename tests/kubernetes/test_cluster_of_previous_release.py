@@ -3,8 +3,6 @@
 This file has a cluster of its own. Its tests run in file order.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

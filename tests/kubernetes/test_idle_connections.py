@@ -1,7 +1,5 @@
 """An idle connection through a ClusterIP of the real kube-proxy outlives ten times as many flows as a node tracks."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests how the test cluster finds its Kubernetes binaries, and how it cleans up after a killed run."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -3,8 +3,6 @@
 It sends the events of `adapters.agent.runtimes.docker` in the same order, to an agent of the simulator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The commands that the generated operator types (`compose_operator.py`), and the pasting of what they print."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 import re

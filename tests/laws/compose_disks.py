@@ -1,7 +1,5 @@
 """The disks of one modelled machine: a root file system, which also has Docker's volumes, and a data disk."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ weavenet what to expect, and excuses only what no agent can know or may do:
 * A host on which the project has no file stops nothing. The health check must then report the service.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Every service has `restart: unless-stopped`. The order of a start is that of Docker 20.10 or 28.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ It knows only what decides a container's storage. `tests/docker/versions/test_co
 real programs.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

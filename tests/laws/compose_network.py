@@ -3,8 +3,6 @@
 The real `weave compose-up` plans from what the machine's own agent reports, and the agents learn only by gossip.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import random

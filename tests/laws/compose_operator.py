@@ -10,8 +10,6 @@ At most one host is down or cut off at a time, so that the network always has a 
 To try further histories: `python -m tests.laws.compose_operator FIRST_SEED COUNT`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import random

@@ -4,8 +4,6 @@ Each host's replicated log is delivered separately and out of order, messages ar
 uncommitted state. Nothing here is random: the test chooses every step.
 """
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Property tests of single- and dual-stack IP ranges: each family is divided separately; every address has an owner."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

@@ -4,8 +4,6 @@ Any peer that can connect can write any fact: about itself, about other hosts, o
 receiver. Facts are replicated and persisted, so one that crashed an agent would crash all agents, at every start.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterator
 from dataclasses import fields

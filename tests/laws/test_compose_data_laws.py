@@ -7,8 +7,6 @@ knows each machine by a letter, whatever its nickname and peer name are.
 The only excuses are those that the manual lists under "What the command cannot know".
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Tests that a placement is typed once: the real planner runs on three hosts that publish their declarations."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, replace
 

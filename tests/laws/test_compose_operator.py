@@ -1,7 +1,5 @@
 """Plays generated histories of an operator who follows weavenet's advice (`compose_operator.py`)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

@@ -5,8 +5,6 @@ anything else, and no files that a host had are lost. After a failure, it runs o
 finishes the move.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from collections import deque

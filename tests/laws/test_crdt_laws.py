@@ -1,7 +1,5 @@
 """Property tests of the replicated store (a CRDT): it converges despite reordered, lost and duplicated updates."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

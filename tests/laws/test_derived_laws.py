@@ -1,7 +1,5 @@
 """Property tests: a `Memo` and an `Index` equal their functions of the present facts, whatever has happened before."""
 
-from __future__ import annotations
-
 import gc
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Property test: a DNS server that receives incremental updates has the same records as one that gets a full sync."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given

@@ -3,8 +3,6 @@
 This holds whether or not hosts share index pages.
 """
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given, settings

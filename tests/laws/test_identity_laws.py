@@ -1,7 +1,5 @@
 """Laws of the identities in the handshake, and of the tokens that carry invitations."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Property tests of IP address allocation under network faults, crashes and valid operator actions."""
 
-from __future__ import annotations
-
 import random
 import weakref
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Property tests of the reconciler's plans of kernel operations, from any kernel state and with failing operations."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

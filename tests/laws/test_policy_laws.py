@@ -4,8 +4,6 @@ Incrementally updated tables equal recomputed ones, and give the same verdicts a
 Every intermediate step of an update keeps enforcing the old policy for containers that still have it.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Property tests of event recordings: every event survives a round trip, and corruption is detected and reported."""
 
-from __future__ import annotations
-
 import enum
 import types
 import typing

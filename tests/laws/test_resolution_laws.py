@@ -3,8 +3,6 @@
 Random projects, networks and states pass through two replicas, and from their effects into the DNS server's table.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Property tests: IP range ownership that is updated claim by claim equals ownership computed from all claims."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from hypothesis import given

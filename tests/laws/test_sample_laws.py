@@ -1,7 +1,5 @@
 """The samples stand for all addresses: each machine is on the same side of every block as some sample."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address, ip_network
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Property tests of services: their state is independent of update order, and any target is parsed or rejected."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """The rule for a shared network, and its index, agree with subnet isolation for subnets of any length."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Interface
 from itertools import permutations
 

@@ -1,7 +1,5 @@
 """Property tests: later events do not affect the views of a snapshot, and neither do the caches of earlier views."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """Property test: the diff between two of the web UI's topology maps is minimal, and turns one into the other."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

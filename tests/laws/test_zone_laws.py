@@ -1,7 +1,5 @@
 """Property test: the incrementally updated DNS zone and local names equal those rebuilt from any replicated state."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given

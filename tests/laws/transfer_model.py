@@ -4,8 +4,6 @@ The real planners, state machine and executor of `weave compose-up --send-to` ac
 into storage that has files merges them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

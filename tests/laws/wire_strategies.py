@@ -1,7 +1,5 @@
 """Hypothesis strategies for the messages of the wire protocol."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from core.protocol import wire

@@ -6,8 +6,6 @@ container on a named network, its route gets another source address, the network
 The script writes its observations to DIRECTORY/seen.json, which `test_esp_with_agents.py` checks.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

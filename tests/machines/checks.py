@@ -1,7 +1,5 @@
 """Checks of a network of two virtual machines, each of which runs a web server named `on-HOST`."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

@@ -5,8 +5,6 @@ whose maintainer scripts run under emulation, so images stay in the download cac
 SSH key for root: `virtual_machine.py` adds them to each copy.
 """
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import dataclass
 from functools import partial

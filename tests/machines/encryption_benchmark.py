@@ -22,8 +22,6 @@ relative to weavenet's ESP with ChaCha20-Poly1305:
 On Linux 6.12, `esp4_offload` sometimes adds about 45 instructions per TCP byte.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -8,8 +8,6 @@ The NAT passes ESP for one host, which is A because it joins first. The agents o
 The script writes its observations to DIRECTORY/seen.json, which `test_esp_behind_one_nat.py` checks.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests the arm64 package on an emulated Debian 12 machine, in an encrypted network with an x86-64 machine."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 It checks the results of `shared_nat_in_guest.py`. As in `test_esp_with_agents.py`, the guest is QEMU.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 These are the only tests with a distribution's kernel and modules, AppArmor, and systemd as the machine's PID 1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

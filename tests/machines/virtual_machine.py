@@ -7,8 +7,6 @@ Machine N is `hostN` at 198.18.2.N. Commands run as root over SSH. QEMU emulates
 `WEAVE_QEMU_ACCEL=kvm` is much faster for x86-64 machines where KVM is available.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Hosts with systemd and Docker in namespaces, on one switch. They have the interface of `VirtualMachine`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@
 script's images `weave`, `weaveexec` and `weavedb`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -5,8 +5,6 @@ reads them, as `kubernetes-images.tar`. Pauses depend on the machine's load, so 
 `build/test-results/migration-pauses.txt` and not asserted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

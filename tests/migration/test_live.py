@@ -9,8 +9,6 @@ three migrations of three Kubernetes nodes. Weave Net 2.8.1 was built from sourc
     WEAVE_MIGRATION_RUNS=5 WEAVE_NET_DIR=DIRECTORY .venv/bin/pytest tests/migration/test_live.py -k containers_keep
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Live migration from the real Weave Net on one or two hosts, where the gateway may have no router to dial."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Live migration from the real Weave Net on hosts that are less tidy than those of `test_live.py`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Migration from Weave Net's default, the fast datapath with IPsec, on whole machines with the Debian package."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import debian_package

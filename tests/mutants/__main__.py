@@ -5,8 +5,6 @@
 Each mutant runs against its stored scenario or its named test. The exit status is 1 unless all of them are caught.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from concurrent.futures import ThreadPoolExecutor

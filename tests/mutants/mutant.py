@@ -19,8 +19,6 @@ Each mutant is a set of text replacements in the source. The TOML files in this 
 Source: DeMillo, Lipton & Sayward, "Hints on Test Data Selection" (1978).
 """
 
-from __future__ import annotations
-
 import tomllib
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A mutant is caught only if its test or scenario passes without it, and fails wit
 Any other exception, an undefined name or a timeout shows that the mutant is outdated, not that the tests are good.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -4,8 +4,6 @@ It reads a `Job` from standard input, and prints an `Outcome` as its last line, 
 while they are imported, so the working tree never changes, and this module must not import the product before that.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import re

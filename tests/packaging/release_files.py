@@ -1,7 +1,5 @@
 """Checks the files in build/release. `make test-release` builds them, and then runs this file."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """A real apt accepts the repository of `make release`, follows it to the next release, and detects tampering."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Tests installing, upgrading and removing the package from `make deb` with apt, on Debian 12 and the newest Debian."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The alert rules and the dashboard in `packaging/monitoring`, with Prometheus of Debian 12 and a real agent."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

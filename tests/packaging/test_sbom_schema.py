@@ -1,7 +1,5 @@
 """Validates the SBOM of the real dependencies against the official CycloneDX schema."""
 
-from __future__ import annotations
-
 import json
 import shutil
 

@@ -3,8 +3,6 @@
 Each release's own code builds its package.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

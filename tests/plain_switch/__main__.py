@@ -3,8 +3,6 @@
 The first seed is random and printed. The shrunk story of each difference is written to `build/twin`.
 """
 
-from __future__ import annotations
-
 import argparse
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """A host of weavenet, and the ways in which operators and container runtimes talk to its agent."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -3,8 +3,6 @@
 A bystander on weavenet may get fewer frames than on the twin, but not more. ARP and neighbour discovery do not count.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """The random choices of one story, which leave out the muted dimensions."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Collection, Iterable, Sequence

@@ -3,8 +3,6 @@
 Eras follow each other in a fixed order, so that a few minutes from any seed cover all settings.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.plain_switch.steps import BlockVxlan, Change, Join, RestartAgent, SetMtu, Setup, UseSleeve

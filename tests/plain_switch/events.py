@@ -1,7 +1,5 @@
 """Prepares a network for a story, and carries out its events. The same code runs on weavenet and on the twin."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -7,8 +7,6 @@ A story about an export begins with requests from the outside. A story with poli
 open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace

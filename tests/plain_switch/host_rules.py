@@ -1,7 +1,5 @@
 """The nftables rules of the operator and of kube-proxy, which the hosts of both networks get."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.kernel import kube_proxy_rules

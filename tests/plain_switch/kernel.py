@@ -1,7 +1,5 @@
 """Changes that stories make so often that starting `ip`, `conntrack` or `ethtool` would take most of the time."""
 
-from __future__ import annotations
-
 import array
 import fcntl
 import socket

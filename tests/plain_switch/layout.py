@@ -9,8 +9,6 @@
 The guests g and p have MAC addresses of their own, and move between `PLACES`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import IPv4Network

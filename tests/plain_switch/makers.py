@@ -1,7 +1,5 @@
 """How often each kind of step is tried, and how its fields are chosen. The generator discards what is not playable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 

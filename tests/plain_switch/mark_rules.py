@@ -4,8 +4,6 @@ On a plain Linux router, they change nothing that an application sees. Only weav
 twin's own rules would disturb the marks.
 """
 
-from __future__ import annotations
-
 from tests.kernel import kube_proxy_rules
 from tests.plain_switch.host_rules import IP
 from tests.plain_switch.layout import OUTSIDE, UNDERLAY_INTERFACE, address_of

@@ -1,7 +1,5 @@
 """A network namespace that this process holds by a descriptor, so that it cannot outlive the test."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

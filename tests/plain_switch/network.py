@@ -3,8 +3,6 @@
 Timers are replaced with events. Nothing sends by itself, and neighbour entries change only when a story says so.
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """What applications saw during one step. Nothing here depends on which network they ran on."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Generator, Iterable
 from dataclasses import dataclass, fields

@@ -1,7 +1,5 @@
 """Plays a story on weavenet and on the twin at once, and returns the first difference."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

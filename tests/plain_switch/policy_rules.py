@@ -1,7 +1,5 @@
 """What the peers of a story's policy stand for, and the Kubernetes documents that weavenet gets for it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.plain_switch.layout import CONTAINERS, INNER, MAIN, PORTS, SERVICE_RANGE, VERSIONS, addresses_of

@@ -4,8 +4,6 @@ Stories are played in haste, on hosts that earlier ones have used. Only what sur
 reported, so neither a busy machine nor an earlier story causes a false alarm.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, replace

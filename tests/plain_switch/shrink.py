@@ -1,7 +1,5 @@
 """Makes a story as short and plain as possible while it still shows a difference. It does no I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterator
 from dataclasses import replace

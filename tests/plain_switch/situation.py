@@ -3,8 +3,6 @@
 The generator uses it to choose steps, and the player to skip those that shrinking has made impossible.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.plain_switch.layout import (

@@ -1,7 +1,5 @@
 """One network while a story is played on it: the applications' sockets, and what the story has changed."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

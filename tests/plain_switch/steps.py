@@ -4,8 +4,6 @@ To add a kind of step, define it here, say in `situation.py` when it is possible
 `events.py`, and give it a row in `makers.py`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Converts stories to and from JSON, with one step on each line. Fields that have their default are left out."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import types

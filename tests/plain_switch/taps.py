@@ -1,7 +1,5 @@
 """Packet sockets in every end and bystander. They send and receive raw frames, and show what was flooded."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

@@ -1,7 +1,5 @@
 """The shrunk stories of past faults, and a short sample of `make twin`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

@@ -3,8 +3,6 @@
 It follows the manual, never the code. A twin that copies the implementation hides its faults.
 """
 
-from __future__ import annotations
-
 from tests.plain_switch import kernel, twin_policy, twin_rules
 from tests.plain_switch.layout import (
     BRIDGE,

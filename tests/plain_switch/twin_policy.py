@@ -5,8 +5,6 @@ input chain judges their connections to the host, which itself always reaches th
 frames.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator
 from dataclasses import dataclass

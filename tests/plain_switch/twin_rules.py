@@ -4,8 +4,6 @@ Sources: "Connections through host NAT" in `datapath.md`, `expose.md`, `services
 "Restrictions on all containers" in `security.md`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import product

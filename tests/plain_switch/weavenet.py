@@ -3,8 +3,6 @@
 It asks the agents whether they are ready, and never what to expect.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable, Iterable, Iterator

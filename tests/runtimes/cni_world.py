@@ -1,7 +1,5 @@
 """A test host with an agent, and helpers that invoke the CNI plugin `weave-net` as a container runtime does."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -1,7 +1,5 @@
 """The host that all tests of container runtimes share."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

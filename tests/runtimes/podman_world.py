@@ -3,8 +3,6 @@
 Debian 12 has only Podman 4, so `micromamba` installs Podman 5 from conda-forge into the download cache.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

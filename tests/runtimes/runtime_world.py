@@ -1,7 +1,5 @@
 """Sets up containerd and Podman on the test host of `cni_world.py`, with private state and plugin directories."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

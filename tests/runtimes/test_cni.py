@@ -3,8 +3,6 @@
 The tests are in one file so that they can share one host.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

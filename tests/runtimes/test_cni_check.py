@@ -1,7 +1,5 @@
 """Tests over generated network configurations that CHECK accepts whatever ADD has built, and nothing less."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import Any

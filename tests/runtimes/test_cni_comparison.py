@@ -3,8 +3,6 @@
 `tuning` is the real plugin. gVisor, KubeVirt and Multus are imitated by the changes that they make.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the warning about a CNI container whose MTU differs from the network's."""
 
-from __future__ import annotations
-
 from tests.runtimes.cni_world import CONFIG, CniHost
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually

@@ -3,8 +3,6 @@
 These tests share their host with the CNI tests.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests `weave policy apply` with a real agent: large files and terminal output. The policies select no container."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

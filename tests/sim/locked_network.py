@@ -1,7 +1,5 @@
 """A simulated network with host keys, for the tests of the network lock."""
 
-from __future__ import annotations
-
 from core.effects import Hangup
 from core.replica import Replica
 from sim.actions import (

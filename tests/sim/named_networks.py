@@ -1,7 +1,5 @@
 """A simulated network whose tests start containers on Docker networks."""
 
-from __future__ import annotations
-
 import itertools
 
 from core.defaults import ENDPOINT

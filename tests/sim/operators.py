@@ -1,7 +1,5 @@
 """Helpers for the tests of `weave connect` and `weave forget`, on agents that keep their targets when they restart."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from core.health.diagnostic import ReportedProblem

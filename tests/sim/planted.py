@@ -1,7 +1,5 @@
 """Injects a known bug at run time, for tests of the simulator's failure reports. `tests/mutants` lists many more."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import patch

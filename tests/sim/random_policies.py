@@ -1,7 +1,5 @@
 """A simulated network with random Compose projects and policies, and the connections that its packets can open."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from itertools import count, permutations, product

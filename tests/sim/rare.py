@@ -3,8 +3,6 @@
 Each scenario runs with several seeds, which vary only the timing, so that unrelated changes do not make it miss.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.kernel.objects import FASTDP, SLEEVE

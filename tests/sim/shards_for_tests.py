@@ -1,7 +1,5 @@
 """Test tasks for Dask workers. They are in a separate module because the workers import them by name."""
 
-from __future__ import annotations
-
 import os
 import signal
 

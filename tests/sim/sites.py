@@ -1,7 +1,5 @@
 """A server and hosts at home, and helpers for the tests of who dials whom."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 from dataclasses import replace

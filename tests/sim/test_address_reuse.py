@@ -3,8 +3,6 @@
 The database on b admits only `web`. Packets through the simulated kernels decide who reaches it.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.types import ReleasedRecord

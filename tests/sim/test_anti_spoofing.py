@@ -1,7 +1,5 @@
 """Simulates a partition and a restart, and checks each kernel's anti-spoofing tables of MAC and host addresses."""
 
-from __future__ import annotations
-
 from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
 from sim.actions import Attach, ExitContainer, Heal, Kill, RestartPluginContainer, Split, Start, StartPluginContainer
 from sim.run import Run

@@ -1,7 +1,5 @@
 """Tests a network at its limit of hosts: new hosts are refused with a reason, and every journal stays readable."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

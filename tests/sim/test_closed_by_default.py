@@ -1,7 +1,5 @@
 """Tests that hosts without a password link only at private and trusted addresses, and how they get a password."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.problems import Problem

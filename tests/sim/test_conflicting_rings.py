@@ -1,7 +1,5 @@
 """Simulates hosts that are repeatedly launched with conflicting IP ranges, or conflicting divisions of one range."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.generate import draw

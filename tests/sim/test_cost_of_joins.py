@@ -1,7 +1,5 @@
 """Checks how many messages hosts cause by joining a simulated full mesh. Times are virtual."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.large_network import LargeNetwork

@@ -1,7 +1,5 @@
 """Simulates a crash of the agent, or of its machine, between every two side effects in a small scenario."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Tests running simulator seeds on a real Dask cluster: a scheduler and two worker processes on loopback."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import os

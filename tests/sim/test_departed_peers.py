@@ -1,7 +1,5 @@
 """Tests that a host that has left the network is shown as departed, and is dialled until `weave forget`."""
 
-from __future__ import annotations
-
 from core.events import DialFailed, Forget, UnderlayChanged
 from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem

@@ -1,7 +1,5 @@
 """Tests that the simulator is deterministic: traces and timelines are identical across processes and hash seeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that a joining host never answers NXDOMAIN for a container that is already running on another host."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import ServeNames

@@ -1,7 +1,5 @@
 """Tests that an address claim made at cluster startup completes as soon as the hosts know the IP range's division."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import ClaimAddress, HostIndex

@@ -1,7 +1,5 @@
 """Simulates `--ephemeral` hosts: their address blocks, their automatic removal, and their behaviour in a partition."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Simulates how neighbours choose the cipher of ESP, and checks that a change of cipher loses no frame."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 

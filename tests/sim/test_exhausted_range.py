@@ -1,7 +1,5 @@
 """Tests that hosts stop changing the store while their requests wait for an exhausted IP range."""
 
-from __future__ import annotations
-
 from sim.actions import AllocateAddresses, ClaimAddress, HostIndex
 from tests.sim.turnover import Network
 

@@ -1,7 +1,5 @@
 """Tests at which addresses an export is said to be open, and when its notes are final."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.keys import underlay_key

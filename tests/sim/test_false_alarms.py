@@ -1,7 +1,5 @@
 """Tests that the invariants demand nothing that the manual does not promise."""
 
-from __future__ import annotations
-
 from sim import HostSpec, Scenario, Step, play
 from sim.actions import (
     AllocateAddresses,

@@ -1,7 +1,5 @@
 """Tests that traffic and container starts continue while relays, paths and other hosts fail."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

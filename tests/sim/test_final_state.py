@@ -1,7 +1,5 @@
 """Tests what scenarios can expect of `weave status`, and that the final checks demand only what the manual promises."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.diagnostic import warning

@@ -1,7 +1,5 @@
 """Tests the ring that hosts form when they join, the block that each then gets, and how unused rings merge."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

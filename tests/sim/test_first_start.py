@@ -1,7 +1,5 @@
 """Tests the first addresses of hosts that were launched as README says, without being told how many they are."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.types import SeedAccepted, SeedPromise

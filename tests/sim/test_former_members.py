@@ -1,7 +1,5 @@
 """Tests what commands and problems report about revoked hosts, and about a host whose reset is incomplete."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the addresses which a removed or reset host may still use are allocated last."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import AllocateAddresses, HostIndex, RemovePeers, ResetHost, Split, Start

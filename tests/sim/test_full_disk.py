@@ -1,7 +1,5 @@
 """Tests that a host with a full disk keeps running and forwarding, even if commands overflow its fact stream."""
 
-from __future__ import annotations
-
 import json
 
 from sim import actions

@@ -1,7 +1,5 @@
 """Simulates gossip among 80 hosts: updates spread quickly and without duplicates, also after a partition heals."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.large_network import LargeNetwork

@@ -4,8 +4,6 @@ Each round creates something under a new name, and removes it. The limits of the
 rounds fill them. After that, no collection that can be reached from a replica may keep growing.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from itertools import pairwise

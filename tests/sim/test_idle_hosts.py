@@ -1,7 +1,5 @@
 """Tests the warning about a permanent host that fails before it has run a container."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.problems import Problem

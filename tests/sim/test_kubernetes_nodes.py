@@ -1,7 +1,5 @@
 """Simulates Kubernetes nodes: they form a network automatically, and one takes over the addresses of deleted nodes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what an agent must bring up to date on its own, in situations that no seed produces."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.kernel.nat_objects import NatRules

@@ -1,7 +1,5 @@
 """Tests the network lock in the simulator: who is admitted, and what survives partitions, lost journals and purges."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

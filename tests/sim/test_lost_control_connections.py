@@ -1,7 +1,5 @@
 """Tests that a working sleeve outlasts a control connection that has become silent, but not for long."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

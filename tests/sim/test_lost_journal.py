@@ -1,7 +1,5 @@
 """Tests that a host whose database (journal) is lost or rolled back keeps its short ID, and keeps forwarding."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import NextHop

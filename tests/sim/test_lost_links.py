@@ -1,7 +1,5 @@
 """Tests that a host whose disk is full, read-only or stalled does not keep a dead neighbour alive for the others."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.problems import Problem

@@ -1,7 +1,5 @@
 """Tests that no logic depends on message text: a simulation behaves the same if all human-readable text is reworded."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Simulates a migration from Weave Net while both networks allocate addresses, under crashes and partitions."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Simulates a host that lacks a quorum for its IP range: address requests wait, and the host reports why."""
 
-from __future__ import annotations
-
 from core.ipam.allocation.pending_reasons import Obstacle
 from core.replica import Replica
 from sim.actions import AllocateAddresses, HostIndex, Relaunch

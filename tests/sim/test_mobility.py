@@ -1,7 +1,5 @@
 """Simulates IP addresses that move between hosts during partitions and crashes: each ends up on one container."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Mutation tests: the simulator detects injected bugs by the expected invariants. `make mutants` tries many more."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

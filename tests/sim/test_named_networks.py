@@ -1,7 +1,5 @@
 """Tests the subnets, slots and conflicts of Docker networks that span hosts by name."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that allocations in the whole range stay out of a narrower subnet, through every kind of request."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import EmitLog, Send

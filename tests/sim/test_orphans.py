@@ -1,7 +1,5 @@
 """Tests that a container found in the kernel without a record keeps its address, despite concurrent requests."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import AttachRequested

@@ -1,7 +1,5 @@
 """Tests that an outage shows in the log, in the counters and in `weave why`."""
 
-from __future__ import annotations
-
 import random
 import re
 

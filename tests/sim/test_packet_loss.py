@@ -1,7 +1,5 @@
 """Tests that packet loss affects simulated containers, and that only total loss changes routes."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import FASTDP, SLEEVE

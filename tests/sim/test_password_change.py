@@ -1,7 +1,5 @@
 """Simulates enabling, changing and disabling the password one host at a time, and checks that no frame is lost."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests a placed Compose project through restarts, partitions, a forced move and the removal of a host."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.types import NameRecord

@@ -1,7 +1,5 @@
 """Compares the report of `weave policy apply` with simulated packets, before and after each of a series of files."""
 
-from __future__ import annotations
-
 import random
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Tests that a service with a position keeps its address on a named network, and starts even if it cannot."""
 
-from __future__ import annotations
-
 from core.defaults import ENDPOINT
 from core.ipam.slots import SLOT_SIZE
 from sim.actions import Kill, Split, Start

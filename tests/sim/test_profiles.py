@@ -1,7 +1,5 @@
 """A few seeds of every simulator profile keep all invariants. `make soak` runs many more, on fresh seeds."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.explore.campaign import explore

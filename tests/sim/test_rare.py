@@ -1,7 +1,5 @@
 """Checks that each scenario in `rare.py` reaches the rare code path that it targets, and violates no invariant."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

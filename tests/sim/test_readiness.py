@@ -1,7 +1,5 @@
 """Tests that shared DNS names and services follow the state of Docker containers on other hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.flap_damping import HOLD_MAX_MS

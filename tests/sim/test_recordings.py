@@ -1,7 +1,5 @@
 """Tests that every run of a simulated agent can be recorded and replayed, so its state depends only on its events."""
 
-from __future__ import annotations
-
 import platform
 import random
 

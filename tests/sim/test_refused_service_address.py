@@ -1,7 +1,5 @@
 """Simulates a host that cannot get the address that a service needs."""
 
-from __future__ import annotations
-
 from core.services.services import AGAIN_MS
 from sim.action import Action
 from sim.actions import Attach, Export, Expose, FailKernelOperations, Hide

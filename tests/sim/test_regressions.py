@@ -1,7 +1,5 @@
 """Scenarios from `make soak` that once violated an invariant, stored in `regressions` and named after their cause."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

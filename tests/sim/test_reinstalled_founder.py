@@ -1,7 +1,5 @@
 """Tests that a reinstalled first host adopts the cluster's older IPAM state only if it is provably the newcomer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Tests what `weave doctor` advises for two hosts whose traffic is relayed."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import link_key, underlay_key

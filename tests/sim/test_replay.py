@@ -1,7 +1,5 @@
 """Tests that a random simulation, saved as a scenario file, replays as exactly the same run."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.explore.campaign import run_seed

@@ -1,7 +1,5 @@
 """Tests that every host can claim the addresses that a Docker network reserves, and that no container gets them."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.defaults import DOCKER_IDENT_PREFIX, RESERVED_IDENT_PREFIX

@@ -1,7 +1,5 @@
 """Tests that `weave reset` succeeds only once another host has saved that this host has left, whatever it owned."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

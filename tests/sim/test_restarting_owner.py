@@ -1,7 +1,5 @@
 """Tests that a container gets its address promptly while the agent of a range's owner is stopped or restarts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

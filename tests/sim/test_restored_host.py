@@ -1,7 +1,5 @@
 """Tests that a server that dials no peer can be restored from a backup without undoing later changes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a host that returns after `weave rmpeer` counts like any other."""
 
-from __future__ import annotations
-
 from sim import Expectation, HostSpec, Scenario, Step, play
 from sim.actions import Attach, CutPower, Detach, Heal, RemovePeers, SetContainerState, Split, Start
 

@@ -1,7 +1,5 @@
 """Tests that the views name the relays that the simulated kernels use, and the links that lose packets."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Tests that a restarted Docker container regains its manually assigned settings, even across an agent crash."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

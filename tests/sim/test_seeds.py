@@ -1,7 +1,5 @@
 """Runs the simulator on many seeds, each with its own random faults, and checks that no invariant is violated."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.coverage_marks import MARKS

@@ -1,7 +1,5 @@
 """Tests that the simulator finds an injected bug, and shrinks the failing scenario to a few steps."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.run import play, run_seed

@@ -1,7 +1,5 @@
 """Tests that containers on Docker networks start and restart while other hosts are unreachable."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """`make soak` runs every profile, prints its seeds, and fails if one of them does."""
 
-from __future__ import annotations
-
 import re
 import sys
 from functools import partial

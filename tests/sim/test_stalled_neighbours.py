@@ -1,7 +1,5 @@
 """Simulates hosts whose processes stall while their kernels keep forwarding."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import permutations
 

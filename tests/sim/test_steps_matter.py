@@ -4,8 +4,6 @@ Docker's and Kubernetes' events have no response, and a later listing makes up f
 `tests/mutants` name the scenarios and tests that notice if such events never take effect.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field

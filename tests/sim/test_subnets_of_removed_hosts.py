@@ -1,7 +1,5 @@
 """Tests that the containers of a removed host no longer decide the subnets of named networks."""
 
-from __future__ import annotations
-
 from core.types import Subnet, subnet_of
 from sim.actions import CutPower, RemovePeers, SetNetworkRange
 from tests.sim.named_networks import COLLIDING, SHOP, Network

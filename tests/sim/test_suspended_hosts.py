@@ -1,7 +1,5 @@
 """Simulates ephemeral hosts that sleep or hibernate, so that their monotonic clock stops."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.http.report import report

@@ -3,8 +3,6 @@
 Here any network of more than two hosts counts as large. `SEEDS=0:200 pytest …` runs more seeds.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from dataclasses import replace

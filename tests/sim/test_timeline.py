@@ -1,7 +1,5 @@
 """Tests that the timeline of a failed simulation names the violated invariant and shows when it was violated."""
 
-from __future__ import annotations
-
 from itertools import count
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape

@@ -1,7 +1,5 @@
 """Runs the code blocks of the simulator tutorial in order, and compares their output with the tutorial's."""
 
-from __future__ import annotations
-
 import io
 import re
 from contextlib import redirect_stdout

@@ -5,8 +5,6 @@ The views are the policy panel of the web UI, the preview of `weave reset`, `wea
 `tests/unit/core/views/test_policy_access.py` and `tests/docker/versions/test_why_agrees_with_packets.py`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -1,7 +1,5 @@
 """Tests which addresses a host hides from a mesh VPN that carries the overlay, and for how long."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import UnderlayChanged

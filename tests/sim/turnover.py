@@ -1,7 +1,5 @@
 """Builds and drives small simulated networks whose hosts come and go, one action at a time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.replica import Replica

@@ -14,8 +14,6 @@ The archive has the files of the first three, and what their commands printed la
 the JSON file beside the archive. All passwords, tokens and keys in a sample are throwaway test values.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import lzma

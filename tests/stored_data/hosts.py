@@ -1,7 +1,5 @@
 """Hosts on one LAN that run a release from the repository's history, each with its own systemd, /etc and /var/lib."""
 
-from __future__ import annotations
-
 import subprocess
 import sysconfig
 import venv

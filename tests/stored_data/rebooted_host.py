@@ -5,8 +5,6 @@ other hosts are down, and the clock continues from the time of the sample. There
 containers keep their records. A step that the agent gains between these belongs here too.
 """
 
-from __future__ import annotations
-
 import functools
 import random
 import sys

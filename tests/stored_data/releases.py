@@ -1,7 +1,5 @@
 """The releases that have a sample, and the first release with each feature that stores something."""
 
-from __future__ import annotations
-
 COMMITS = {
     "0.1.0": "a99c73d9",
     "0.2.0": "11e4668e",

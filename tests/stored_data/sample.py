@@ -1,7 +1,5 @@
 """The files of a sample: `samples/VERSION.tar.xz` has a directory for each host, and `VERSION.json` its summary."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import tempfile

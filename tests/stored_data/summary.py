@@ -3,8 +3,6 @@
 The same functions read the output of every release and that of today's code. They import nothing of the product.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Today's agent starts under systemd on the disks of an old release, as after a reboot, and keeps their state."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

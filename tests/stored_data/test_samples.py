@@ -4,8 +4,6 @@
 there. All passwords, tokens and keys in the samples are throwaway test values.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

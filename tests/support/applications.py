@@ -1,7 +1,5 @@
 """A container image with Debian's PostgreSQL, Redis, nginx and Python."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

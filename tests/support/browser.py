@@ -6,8 +6,6 @@ namespace.
 Source: https://chromedevtools.github.io/devtools-protocol/
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

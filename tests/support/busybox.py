@@ -1,7 +1,5 @@
 """A container image made of this machine's static busybox, because the tests reach no registry."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

@@ -1,7 +1,5 @@
 """Fetches programs from conda-forge with `micromamba`. The results are cached (`download_cache.py`)."""
 
-from __future__ import annotations
-
 import platform
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Nothing is installed: `apt-get` uses private lists and an empty status file, and no maintainer scripts run.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

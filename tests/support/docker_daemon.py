@@ -1,7 +1,5 @@
 """A real Docker daemon on a host of a lab, with a busybox image. Importing `pytestmark` skips a file without Docker."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A test host that runs Docker from an unpacked Debian root, with a /var/lib that survives a power failure."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ It is in `$XDG_CACHE_HOME/weavenet` or `/var/cache/weavenet`. Each entry is buil
 complete; an incomplete entry is rebuilt. A superseded entry is removed as soon as no test uses it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import hashlib
 import os

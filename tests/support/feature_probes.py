@@ -4,8 +4,6 @@ Nothing here may use the product. Otherwise a bug that makes it report a missing
 should fail. The probes also run in guests, and change nothing outside a network namespace of their own.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

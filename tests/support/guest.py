@@ -8,8 +8,6 @@ datapath/firewall/overlay_firewall.py. That takes minutes. Run `apt-get install 
     WEAVE_VM_KERNEL=/tmp/kernel pytest tests/kernel -k "test_esp or ipvs.py or neighbour_table.py"
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Prepares what QEMU needs to boot an unpacked Debian kernel with this machine's files as its root file system."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A name that ends in `?` is optional: a failure to load it only prints a message.
 themselves, so an unpacked kernel package is sufficient.
 """
 
-from __future__ import annotations
-
 import ctypes
 import lzma
 import os

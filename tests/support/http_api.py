@@ -1,7 +1,5 @@
 """Sends requests to a real agent, and validates each response against `docs/reference/openapi.yaml`."""
 
-from __future__ import annotations
-
 import json
 import socket
 from contextlib import closing

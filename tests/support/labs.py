@@ -1,7 +1,5 @@
 """Builds and starts labs (`weave lab` test networks of namespaces) without printing progress."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from itertools import pairwise

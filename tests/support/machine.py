@@ -4,8 +4,6 @@ A subclass chooses the namespaces, and provides a shell script that prepares the
 and cutting the power work the same for all of them.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -1,7 +1,5 @@
 """Marks for tests that not every machine can run."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.privileges import why_unprivileged

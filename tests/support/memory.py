@@ -1,7 +1,5 @@
 """Measures how much an object holds, for tests of leaks."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import Counter, deque

@@ -4,8 +4,6 @@ It dies with the process that created it, even if that process is killed. Only a
 remain; `remove_leftovers` removes them before the next cluster starts.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

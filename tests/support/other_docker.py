@@ -4,8 +4,6 @@ The directory needs `dockerd`, which may be a script that adds options. Programs
 those of each test host. Hosts with their own file system mount it, so it must not contain links to other directories.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Whether this machine lets tests create namespaces and mounts, and load eBPF programs. `privileges.sh` decides."""
 
-from __future__ import annotations
-
 import functools
 import subprocess
 from pathlib import Path

@@ -10,8 +10,6 @@
 Servers print `ready` once they are listening. Results are one line of JSON. Only the standard library is used.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import signal

@@ -1,7 +1,5 @@
 """Reads the problems that a component reports, as the lines of `weave status`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Protocol
 

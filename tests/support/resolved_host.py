@@ -4,8 +4,6 @@ The programs come from a Debian suite's packages, and run with that suite's libr
 them. The host has its own `/run` and `/etc`, so they never see this machine's bus or resolver.
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Its writes go to a tmpfs overlay, so the root directory stays unchanged. Cutting
 including daemons and containers.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support import other_docker

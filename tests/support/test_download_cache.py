@@ -1,7 +1,5 @@
 """Tests the download cache: incomplete entries are rebuilt, concurrent runs build once, and entries in use are kept."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the guest runner retries a failed boot, but not a failed script. No guest kernel is needed."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -7,8 +7,6 @@
 Both homes use the same private range. A packet with the short TTL of hole punching expires at the other provider.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

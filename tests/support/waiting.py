@@ -1,7 +1,5 @@
 """Polling for a state that processes or the kernel reach asynchronously."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 

@@ -3,8 +3,6 @@
 The tests of the CNI binary and the sleeve's library run again, in a pytest process that loads this file as a plugin.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import platform

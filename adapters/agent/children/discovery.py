@@ -7,8 +7,6 @@ process is busy are merged, so a slow process builds no backlog.
 Containers mount the socket's directory, so it is never removed or replaced: they would keep the old one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """Opens the sockets of the Docker network plugin (`docker run --net=weave`), and supervises its process."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.agent.children.docker_process import ORPHAN_TIMEOUT_S, DisabledProcess, DockerProcess, Sockets

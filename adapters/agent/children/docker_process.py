@@ -10,8 +10,6 @@ many containers. No connection is refused in the meantime, because the agent ope
 open, as in socket activation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -4,8 +4,6 @@ The listeners are opened when the agent starts, so that errors are reported imme
 successors inherit them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

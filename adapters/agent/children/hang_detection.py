@@ -4,8 +4,6 @@ The process greets every client of its control socket from its event loop, in al
 works, and needs no message of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -4,8 +4,6 @@ The agent does this with the sleeve process (the userspace transport) during a m
 then imports its Python modules before traffic is interrupted, which shortens the interruption.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Collection

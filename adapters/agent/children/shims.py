@@ -3,8 +3,6 @@
 A shim is a program that containers mount as their entrypoint. It delays their start until their interface is ready.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -5,8 +5,6 @@ It is used for the DNS server (`adapters/agent/dns/process.py`), the Docker prox
 if there is one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

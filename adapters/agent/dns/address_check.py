@@ -1,7 +1,5 @@
 """Checks that the DNS server can listen on `--dns-listen-address`, before the agent changes anything on the host."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

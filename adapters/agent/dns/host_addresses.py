@@ -1,7 +1,5 @@
 """Selects the host addresses on which the DNS server listens, and detects other DNS servers on them."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Collection

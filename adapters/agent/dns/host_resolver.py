@@ -7,8 +7,6 @@ resolver is left alone; `adapters/shared/dns/host_lookup.py` tells the user what
 The registration outlives a restart of the agent, as the DNS server does. `weave stop` undoes it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Iterator

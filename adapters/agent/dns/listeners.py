@@ -10,8 +10,6 @@ The DNS server runs as a separate, unprivileged process, so the agent opens the 
 The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Callable, Mapping

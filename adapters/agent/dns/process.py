@@ -8,8 +8,6 @@ agent's state machine (`core/replica.py`).
 The agent never blocks on the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -7,8 +7,6 @@ A relay lasts until it is removed or its network namespace is gone. Docker befor
 has called the plugin, so a thread polls for it: the event loop might be too busy to win the race against the container.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -3,8 +3,6 @@
 What would affect only networks that this host does not use is information.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 It reads /proc, because a connection to a helper's control socket would begin a handover.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

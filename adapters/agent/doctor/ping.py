@@ -9,8 +9,6 @@ denied") from a host that is down.
 Source: RFC 792 (ICMP echo).
 """
 
-from __future__ import annotations
-
 import socket
 import time
 from collections.abc import Sequence

@@ -9,8 +9,6 @@ consecutive failures, which takes at most 2.8 s. It is marked up again after two
 The checks are spread evenly over the second; a timer runs those that are due every `STEP_S`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import functools

@@ -1,7 +1,5 @@
 """Looks for programs of this host that listen on the ports of its exports, for `checker.py`."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 

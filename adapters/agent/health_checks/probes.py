@@ -11,8 +11,6 @@ arbitrary code here, the record contains only a program name, never a path, and 
 modify it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import contextlib

@@ -3,8 +3,6 @@
 Loopback, unspecified and multicast addresses are omitted, because container traffic cannot be forwarded to them.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The agent's state machine requests them with `EnsureReturnPaths`, and changes ar
 round visits each container once for all of its paths, one container at a time, and a pause follows it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """The route through which the Docker proxy follows the addresses of this host's containers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from aiohttp import web

@@ -3,8 +3,6 @@
 The state machine is the replica (`core/replica.py`). The responses match Weave Net's.
 """
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from adapters.agent.requests import Requests

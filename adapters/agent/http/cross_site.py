@@ -5,8 +5,6 @@ host name resolves there (DNS rebinding). Both are detectable from headers that 
 `Sec-Fetch-Site`. Other programs can forge these headers, but they belong to local users, who have read access anyway.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Collection, Mapping

@@ -3,8 +3,6 @@
 They are routes of their own, so that a preview can never be taken for the command itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The DNS HTTP routes: Weave Net's `/name` and `/domain` API, and `/lookup` for `weave dns-lookup`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 

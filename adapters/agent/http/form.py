@@ -3,8 +3,6 @@
 A body that cannot be read completely is refused, because a missing parameter often means "all" or "the default".
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from urllib.parse import parse_qsl
 

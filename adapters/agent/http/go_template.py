@@ -10,8 +10,6 @@ all count against limits. Exceeding a limit is an error.
 Source: https://pkg.go.dev/text/template
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence

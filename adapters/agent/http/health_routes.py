@@ -1,7 +1,5 @@
 """Serves `/healthz`, whose status code tells an uptime monitor whether this host or a Compose project works."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable

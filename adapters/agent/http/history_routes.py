@@ -3,8 +3,6 @@
 They query the history file on a worker thread, so other requests are not blocked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 

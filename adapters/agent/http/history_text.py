@@ -4,8 +4,6 @@ These functions read the facts (the records that hosts replicate) and the histor
 agent calls them on a worker thread; the CLI calls them directly when the agent is not running.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable, Iterable, Mapping

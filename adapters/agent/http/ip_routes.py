@@ -3,8 +3,6 @@
 When a container restarts, the proxy uses `/kept` to look up the addresses that `weave attach` had assigned to it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 

@@ -3,8 +3,6 @@
 The standard library's encoder holds the GIL until it returns, so it is called for one part of a document at a time.
 """
 
-from __future__ import annotations
-
 from json import JSONEncoder
 
 SPACED = JSONEncoder()

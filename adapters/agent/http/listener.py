@@ -19,8 +19,6 @@ Together with `request_scheduling`, this limits local users as follows:
 - Responses larger than 256 KiB: 8 at a time per port, for up to 2 minutes each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

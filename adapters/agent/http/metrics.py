@@ -1,7 +1,5 @@
 """The Prometheus metrics at `/metrics`. They keep Weave Net's names, so that existing dashboards continue to work."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

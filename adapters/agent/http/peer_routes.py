@@ -1,7 +1,5 @@
 """The HTTP routes that add and remove the addresses that this host dials, and remove peers from the network."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

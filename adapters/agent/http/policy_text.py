@@ -1,7 +1,5 @@
 """Formats network policies as the table of `weave policy`, and as JSON for the report."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 Scripts for Weave Net read these fields, so new fields go under `Weavenet`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

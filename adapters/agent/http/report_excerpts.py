@@ -3,8 +3,6 @@
 `adapters/shared/agent_queries.py` has the paths and the response types.
 """
 
-from __future__ import annotations
-
 import json
 
 from adapters.shared.agent_queries import Link, Peer, Peers, Waiting

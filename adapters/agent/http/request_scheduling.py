@@ -13,8 +13,6 @@ users.
 A view shows every change that was acknowledged before its request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading

@@ -3,8 +3,6 @@
 This prevents injected newlines and terminal escape sequences.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 

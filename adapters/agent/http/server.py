@@ -5,8 +5,6 @@ A mutating request over TCP is rejected with the equivalent `curl` command for t
 when its client disconnects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 import socket

@@ -3,8 +3,6 @@
 Scripts for Weave Net parse these lines, so their format must not change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 

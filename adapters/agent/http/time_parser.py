@@ -3,8 +3,6 @@
 A time without a zone is UTC, like all times that weave prints.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 

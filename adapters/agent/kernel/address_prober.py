@@ -5,8 +5,6 @@ The agent's state machine (`core/replica.py`) requests probes with `ProbeAddress
 also reported; the address is assigned by then, so it indicates a conflict.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

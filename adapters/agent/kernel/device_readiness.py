@@ -1,7 +1,5 @@
 """Makes `weave launch` wait for the bridge and the VXLAN device, which the next command of a script may need."""
 
-from __future__ import annotations
-
 import asyncio
 
 from adapters.agent.part import AgentPart

@@ -3,8 +3,6 @@
 Every call runs on the agent's worker thread for kernel operations (`kernel_thread.py`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeVar

@@ -8,8 +8,6 @@ failed dump is logged and retried, and raises an alarm if it keeps failing. So d
 failed assertion of the driver, or a bug in `core`, terminates the agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

@@ -6,8 +6,6 @@ detects a dead connection.
 Source: kubernetes.io/docs/reference/using-api/api-concepts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -4,8 +4,6 @@ In a pod, the credentials are those of the mounted service account; elsewhere th
 and certificates are rotated while the agent runs, so their files are read again for every request.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

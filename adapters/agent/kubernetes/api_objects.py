@@ -1,7 +1,5 @@
 """Parses nodes, pods and other objects in Kubernetes API responses. An invalid field is treated as missing."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address

@@ -13,8 +13,6 @@ the saved identity with the identity that the API server reports. If the two dif
   reports its identity only after the agent has started.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -10,8 +10,6 @@ NotReady. The agent writes the file when two conditions hold:
 The file stays in place when the agent exits, so the runtime waits for an agent that is restarting.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -6,8 +6,6 @@ module therefore finds the process that started the agent's pod, and reads that 
 Source: containerd-config.toml(5), docs/cri/config.md of containerd, crio.conf(5).
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

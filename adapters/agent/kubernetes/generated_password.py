@@ -13,8 +13,6 @@ The password keeps strangers out. Data between private addresses stays unencrypt
 because encrypting it would cost every cluster ESP, or userspace where a cloud drops ESP.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

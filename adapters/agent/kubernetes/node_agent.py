@@ -11,8 +11,6 @@ the agent knows the pod's metadata. The agent has two sources for it: an in-memo
 has reported, and the journal (the agent's database), which holds the pods that have a container.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

@@ -7,8 +7,6 @@ programs append plugins to the configuration, and each of those must support the
 An agent that does not run in a pod leaves the installation to `weave setup-cni`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping

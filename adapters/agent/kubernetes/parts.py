@@ -1,7 +1,5 @@
 """Creates the agent's Kubernetes-only tasks, such as installing the CNI plugin and cleaning up after an uninstall."""
 
-from __future__ import annotations
-
 import os
 
 from adapters.agent.kubernetes.api_client import ApiClient

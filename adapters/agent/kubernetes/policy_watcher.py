@@ -8,8 +8,6 @@ ClusterNetworkPolicy is a CRD, and may not be installed. In that case, the watch
 policies, and polls the API server until the CRD appears.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

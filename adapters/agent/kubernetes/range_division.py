@@ -8,8 +8,6 @@ of an object that has changed since it was read.
 Source: kubernetes.io/docs/reference/using-api/api-concepts, "Resource versions"; `kube-utils` of Weave Net.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable, Mapping

@@ -4,8 +4,6 @@ Kubernetes lists its service CIDRs since version 1.33. With earlier versions, th
 server's own service, which is the first address of the service CIDR.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_network
 

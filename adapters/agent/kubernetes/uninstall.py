@@ -7,8 +7,6 @@ removal. The agent therefore keeps watching until it exits. An established watch
 the agent sees the new DaemonSet and skips the cleanup.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import shutil

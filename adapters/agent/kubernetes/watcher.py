@@ -8,8 +8,6 @@ from a backup. Such a stale list is ignored. If the server returns only stale li
 have lost the newer data, and its list is accepted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Sequence

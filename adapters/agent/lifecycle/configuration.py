@@ -4,8 +4,6 @@ Any local user can read the status, so it contains no secrets. A separate, root-
 encryption keys, with which commands check whether a password matches that of the running agent.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shlex

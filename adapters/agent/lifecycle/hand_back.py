@@ -5,8 +5,6 @@ A host is ephemeral if its launch options include `--ephemeral`. The agent recei
 the agent keeps the addresses, and the other hosts take them over later (`core.membership.ephemeral_hosts`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Raises the open file limit (RLIMIT_NOFILE) for the agent and its child processes."""
 
-from __future__ import annotations
-
 import resource
 
 WANTED = 65_536

@@ -1,7 +1,5 @@
 """Notifies systemd when the agent is ready, and detects whether it runs in a new or restarted Docker container."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Mapping

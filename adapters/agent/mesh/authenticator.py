@@ -5,8 +5,6 @@ module does the socket I/O for the handshake protocol in `handshake.py`. Each ha
 password, so failed handshakes are rate-limited per remote IP address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import select

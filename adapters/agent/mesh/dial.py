@@ -12,8 +12,6 @@ tried every 1.5 s, IPv4 first, up to four of each family.
 `aiohappyeyeballs` does not fit, because each attempt has its own source address and timeout.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

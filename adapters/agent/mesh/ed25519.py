@@ -6,8 +6,6 @@ trying them. libsodium takes the same time for every scalar, and is much faster.
 test runs both implementations against each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nacl.bindings import (

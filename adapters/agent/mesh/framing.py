@@ -4,8 +4,6 @@ Each frame passes through a `Channel`, which encrypts it if there is a password.
 of the maximum size: if a peer announces a larger one, `FrameReader` raises `PeerFault` before reading it.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Callable, Iterator

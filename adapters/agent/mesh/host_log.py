@@ -4,8 +4,6 @@ It only observes the sessions, so the effects of the state machine, and with the
 Anyone can cause a rejection, so rejections have a rate limit of their own, and cannot displace the other lines.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 

@@ -17,8 +17,6 @@ transcript covers the flag, so it cannot be stripped.
 Source: the SIGMA protocols (Krawczyk, 2003); CertificateVerify in TLS 1.3 (RFC 8446, section 4.4.3).
 """
 
-from __future__ import annotations
-
 from nacl.bindings import crypto_aead_chacha20poly1305_ietf_decrypt, crypto_aead_chacha20poly1305_ietf_encrypt
 from nacl.exceptions import CryptoError
 from nacl.signing import SigningKey, VerifyKey

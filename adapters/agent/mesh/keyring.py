@@ -5,8 +5,6 @@ state, logs and recordings contain only that name, never the secret. When `datap
 container traffic to a peer, it looks up the secret by name and derives the keys from it.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

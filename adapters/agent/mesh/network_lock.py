@@ -3,8 +3,6 @@
 `core.membership.lock` makes all decisions, and `adapters/shared/host_keys.py` describes the files.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The agent's part in `weave import`, which migrates a Docker host from Weave Net (`adapters/tools/migration/`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -6,8 +6,6 @@ gateway connected to its bridge, and copies DNS records between Weave Net and we
 publishes which hosts still run Weave Net, and every agent shows that list in its status.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -11,8 +11,6 @@ therefore connects to the gateway as a Weave Net peer, and disconnects again.
 Source: `relay` and `NewNetworkRouter` in Weave Net's `router/network_router.go`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

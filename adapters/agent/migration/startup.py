@@ -5,8 +5,6 @@ migration gateway (`gateway.py`, `stale_flows.py`). On a host that is not being 
 component shows the progress of a migration elsewhere in the network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial

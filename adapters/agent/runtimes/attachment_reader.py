@@ -3,8 +3,6 @@
 The CNI and netavark plugins use these read-only queries. An attachment is the agent's record of one such interface.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from adapters.agent.kernel.kernel_access import KernelAccess

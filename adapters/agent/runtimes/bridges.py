@@ -8,8 +8,6 @@ when a bridge appears, and again at growing intervals while a bridge is unaccoun
 network only after it has created the bridge.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

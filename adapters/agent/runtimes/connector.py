@@ -5,8 +5,6 @@ requests to the agent's state machine (`core/replica.py`). The plugins keep no s
 like one from `weave attach`, with an `InterfaceRecord` that names the network, so it survives an agent restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence

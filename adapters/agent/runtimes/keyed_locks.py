@@ -1,7 +1,5 @@
 """Per-key asyncio locks that serialise requests for the same object, so that a later one waits instead of failing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Measures the free space on the journal's disk, for the agent and for `weave doctor`."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

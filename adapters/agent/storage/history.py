@@ -8,8 +8,6 @@ The agent does not need the history to operate, so the file is not fsynced, and 
 one.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path

@@ -9,8 +9,6 @@ The replicated state consists of key-value records, called facts. There are thre
 Each query opens the file read-only, can run on any thread, and does not block the agent's writes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 from collections.abc import Iterator, Sequence

@@ -8,8 +8,6 @@ A confirmed commit survives a crash of the agent. It is guaranteed to survive a 
 with the `sync` flag, which requests an fsync.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

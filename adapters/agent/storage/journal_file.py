@@ -9,8 +9,6 @@ All calls block on disk I/O. `journal.py` locks the file, and runs the commits o
 The journal preallocates 4 MiB for its log if at least 8 MiB are free.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Reads what this host has last published, before the agent opens its journal."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TypeVar
 

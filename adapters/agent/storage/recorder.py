@@ -8,8 +8,6 @@ that of its previous run.
 The file is never fsynced: a recording survives an agent crash, but not necessarily a power failure.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -4,8 +4,6 @@ Existing files may have `STRICT` tables, which enforce column types and require 
 any other table, so an older SQLite can read them once the `STRICT` keyword is removed from the schema.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 from typing import Any

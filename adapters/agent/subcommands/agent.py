@@ -1,7 +1,5 @@
 """The command `weave agent`: runs the agent in this process until it stops."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -4,8 +4,6 @@ A shim is the entrypoint that the Docker proxy adds to delay a container's start
 `weave reset` and the removal of the package use this module.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 

@@ -1,7 +1,5 @@
 """The `weave doctor` subcommand: runs diagnostics on this host and prints the findings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import asdict

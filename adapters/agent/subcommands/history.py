@@ -1,7 +1,5 @@
 """Runs `weave at` (shows a past state) and `weave why` (explains a state) from the history file, without an agent."""
 
-from __future__ import annotations
-
 from adapters.agent.http import history_text
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now

@@ -1,7 +1,5 @@
 """The commands `weave setup`, `setup-cni` and `setup-podman`: prepare a host for the agent and container runtimes."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Warns while the journal's disk is nearly full. The journal reuses its pages, so it may be the last to notice."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Periodically rotates the agent's log, and detects attached containers whose network namespace no longer exists."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

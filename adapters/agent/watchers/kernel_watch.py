@@ -3,8 +3,6 @@
 Most changes arrive as netlink notifications; iptables-legacy rules have to be polled.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Protocol

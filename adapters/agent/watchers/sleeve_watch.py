@@ -4,8 +4,6 @@ The sleeve process carries frames in userspace and probes the paths to other hos
 gone up or down.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Protocol

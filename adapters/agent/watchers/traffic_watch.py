@@ -3,8 +3,6 @@
 This is needed only in a large network, whose hosts do not form a full mesh (`docs/explanation/transports.md`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Computes the web UI's topology map from the running agent's state, and measures its links."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """Reconstructs past topology maps from the history file for the web UI, and the histogram of changes over time."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

@@ -3,8 +3,6 @@
 This module and `user_facing.py` are the only ones that know all components.
 """
 
-from __future__ import annotations
-
 import random
 import secrets
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Supplies the migration from Weave Net with its kernel operations."""
 
-from __future__ import annotations
-
 from adapters.agent.migration.kubernetes.kernel import Kernel
 from adapters.agent.migration.startup import MigrationKernel
 from datapath.devices import gateway_link

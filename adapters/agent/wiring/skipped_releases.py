@@ -5,8 +5,6 @@ those of the previous one, so older rules would stay in force unnoticed. `weave 
 (`adapters/shared/upgrade_check.py`); this covers every other start, such as after `weave stop` or in a new pod.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.agent.storage.own_records import own_record

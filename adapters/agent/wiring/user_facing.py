@@ -1,7 +1,5 @@
 """Creates the components that serve local users and programs: the HTTP API, DNS, Docker, CNI and Kubernetes."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from adapters.agent.children.discovery import discovery

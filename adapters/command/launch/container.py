@@ -5,8 +5,6 @@ below. The agent's runtime directory is mounted at the same path as on the host,
 control socket as usual. This module uses only the standard library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Starts the agent as a background process, and waits until it is ready."""
 
-from __future__ import annotations
-
 import os
 import select
 import shutil

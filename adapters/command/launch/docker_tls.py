@@ -3,8 +3,6 @@
 The launch fails if the daemon is reachable, but its TLS settings do not match those of the proxy.
 """
 
-from __future__ import annotations
-
 import ssl
 from http import HTTPStatus
 

@@ -1,7 +1,5 @@
 """Lets only one command at a time start or replace the agent: `launch`, `set`, `set-password` and `upgrade`."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Such a command works only at this site, and a host elsewhere would keep retrying without an obvious reason.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections import Counter

@@ -3,8 +3,6 @@
 The launch itself changes nothing. Provisioning scripts repeat it, so a changed option would otherwise go unnoticed.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Iterator

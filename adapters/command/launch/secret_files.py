@@ -4,8 +4,6 @@ A join file holds a token, or the whole command that `weave token` or `weave inv
 No message quotes a secret.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from itertools import pairwise

@@ -3,8 +3,6 @@
 An agent's settings are immutable, so a new agent with the same options replaces it, as in `weave upgrade`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from dataclasses import replace

@@ -4,8 +4,6 @@
 a systemd unit or a Docker container.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Mapping

@@ -3,8 +3,6 @@
 `adapters/shared/systemd_unit.py` describes how the command and the unit's agent work together.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

@@ -4,8 +4,6 @@ A token contains the network's password, the address of a peer, and possibly an 
 these, so no agent sees a token. `adapters/shared/join_token.py` has the format.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -5,8 +5,6 @@ startup, calls `begin` once it is serving clients, and shuts down when the event
 `control_socket.py`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

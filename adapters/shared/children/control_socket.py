@@ -8,8 +8,6 @@ This module is the helper's side, and `ControlSocket` describes the protocol. Th
 `adapters/agent/children/handover.py`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Selects the environment of helper processes, which parse untrusted input and must not inherit secrets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 VARIABLES = (

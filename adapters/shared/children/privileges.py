@@ -1,7 +1,5 @@
 """Drops the privileges of a helper process that reads input from containers."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

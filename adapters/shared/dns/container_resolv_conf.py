@@ -5,8 +5,6 @@ recover them when weavenet stops. Docker rewrites the file whenever the containe
 then.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from adapters.shared.docker.etc_hosts import BEGIN, BLOCK, END

@@ -10,8 +10,6 @@ and in that case the hash is left unchanged.
 Source: libnetwork/sandbox_dns_unix.go of moby.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable

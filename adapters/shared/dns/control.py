@@ -20,8 +20,6 @@ The DNS server sends these:
 Both ends run the same version, so an invalid message is a bug.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple

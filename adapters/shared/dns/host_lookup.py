@@ -4,8 +4,6 @@ A registration proves nothing: `resolv.conf` may bypass systemd-resolved, and mD
 check is a real lookup through the C library, of a name that only our listener on loopback has.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from pathlib import Path

@@ -8,8 +8,6 @@ Docker plugin's networks. The agent opens their sockets (`adapters/agent/dns/rel
 (`adapters/dns_server/relays.py`).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from collections.abc import Mapping, Sequence

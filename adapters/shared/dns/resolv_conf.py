@@ -6,8 +6,6 @@ the order and timeouts of queries.
 Source: resolv.conf(5), glibc's resolv/res_init.c, and OpenBSD's resolv.conf(5) for `[address]:port`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

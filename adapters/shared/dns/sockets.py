@@ -4,8 +4,6 @@ The agent opens them and passes them to the DNS server process. Each has a name,
 is the same in all versions, because sockets are handed over during an upgrade.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

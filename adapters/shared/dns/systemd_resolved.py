@@ -10,8 +10,6 @@ bridge, which is another interface out there.
 Source: resolvectl(1), and "systemd-resolved.service and VPNs" in systemd's documentation.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

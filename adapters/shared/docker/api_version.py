@@ -7,8 +7,6 @@ have.
 Source: "Versioning" in the Docker Engine API's specification.
 """
 
-from __future__ import annotations
-
 import re
 from typing import IO, TYPE_CHECKING
 

@@ -5,8 +5,6 @@ Requests name the daemon's newest API version (`api_version.py`). The CLI has a 
 library.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterator, Mapping

@@ -9,8 +9,6 @@ missing or of another type is empty. This module avoids slow imports, because th
 Source: moby, api/types/container/ and container/container.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ inotify(7) watch on that directory therefore triggers the next connection attemp
 covers the cases in which inotify cannot help, such as a daemon on TCP, or a container that mounts only the socket.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

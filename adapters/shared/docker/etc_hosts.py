@@ -7,8 +7,6 @@ container's hostname. It edits the file on the host, so no helper container is n
 Source: libnetwork/etchosts of moby.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -8,8 +8,6 @@ Jobs are coalesced per container: one runs at a time and at most one more is pen
 backlog. A job that fails because Docker or the agent does not respond is retried.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ networks that are created through its API, and not when it creates the gateway b
 module, and it performs no I/O. Source: moby, daemon/network.go and libnetwork/default_gateway_linux.go.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from adapters.shared.docker.container import Json

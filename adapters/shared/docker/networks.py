@@ -1,7 +1,5 @@
 """Reads what Docker reports about a network. The CLI imports this module, so it uses only the standard library."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ holds locks while it waits for a response, and retries for 15 seconds if nothing
 imports.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

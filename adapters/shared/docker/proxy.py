@@ -3,8 +3,6 @@
 The shim is the entrypoint that the proxy adds to a container, to delay its start until its interface is ready.
 """
 
-from __future__ import annotations
-
 import ssl
 from pathlib import Path
 

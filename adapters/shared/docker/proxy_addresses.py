@@ -4,8 +4,6 @@ Such users cannot query the agent's control socket. Only root can write to the f
 trusted, unlike a response from a local TCP port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

@@ -6,8 +6,6 @@ such ports of the proxy's containers, and the agent those on the plugin's networ
 This module uses only the standard library, because the CLI imports it.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 from collections.abc import Collection, Iterator

@@ -5,8 +5,6 @@
 This module uses only the standard library.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

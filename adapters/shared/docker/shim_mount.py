@@ -4,8 +4,6 @@ They mount it from the data directory, and a bind mount inherits `noexec`. Only 
 that flag when they make the mount read-only.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

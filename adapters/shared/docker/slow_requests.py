@@ -4,8 +4,6 @@ A daemon that hangs keeps its socket open, so a request to it neither fails nor 
 inside `announced`, and so none of them appears to hang itself.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import threading

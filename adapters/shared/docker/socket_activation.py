@@ -9,8 +9,6 @@ manually), connecting starts nothing, and the daemon is never reported as stoppe
 The CLI also uses this module, so it avoids slow imports. Source: systemd.socket(5), sd_listen_fds(3), proc(5).
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

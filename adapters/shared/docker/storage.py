@@ -5,8 +5,6 @@
 imports it.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -3,8 +3,6 @@
 Docker keeps two files for each container in its data directory. Source: moby, container/container.go.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

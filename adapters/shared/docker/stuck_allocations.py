@@ -4,8 +4,6 @@ The agent keeps such a request pending, for example while no address is free. Th
 this module to poll the agent for the reason, and to cancel the request with an error that explains it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Collection, Coroutine

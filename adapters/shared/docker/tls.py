@@ -7,8 +7,6 @@ When the proxy connects to the daemon, it is an ordinary Docker client, configur
 DOCKER_TLS, DOCKER_TLS_VERIFY and DOCKER_CERT_PATH.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -4,8 +4,6 @@
 imports it.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, NamedTuple

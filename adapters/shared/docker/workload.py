@@ -3,8 +3,6 @@
 The agent publishes these values to other hosts (`core/policy/workloads.py`) before it connects the container.
 """
 
-from __future__ import annotations
-
 from adapters.shared.docker.container import DockerContainer
 from core.containers.workload_labels import policy_labels, policy_namespace
 from core.defaults import SHORT_ID_SIZE

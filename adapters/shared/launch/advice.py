@@ -1,7 +1,5 @@
 """Tells a user how to start the agent. On a host that was never launched, `--resume` would start an open network."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Names the launch options that decide how an agent is started, and finds the options in effect. All is pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from adapters.shared.options.go_flags import Argument, LaunchArguments

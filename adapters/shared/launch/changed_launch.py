@@ -1,7 +1,5 @@
 """Applies the arguments of `weave set` to a saved launch. All functions are pure."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import NamedTuple

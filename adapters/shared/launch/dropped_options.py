@@ -1,7 +1,5 @@
 """Tells the user which saved options and peers a launch does not keep, and how to get them back. All is pure."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping, Sequence
 

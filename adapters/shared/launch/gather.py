@@ -1,7 +1,5 @@
 """Reads the files and the system state that `decide.py` needs. It decides nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

@@ -4,8 +4,6 @@ The next `weave stop` or start saves the result as `config.json`, so that it als
 without that file speaks for itself (`saved_config`).
 """
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The option `--share-labels`, which shares the labels of containers and opens the discovery socket."""
 
-from __future__ import annotations
-
 import argparse
 import os
 from collections.abc import Iterable, Mapping

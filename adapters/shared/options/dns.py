@@ -1,7 +1,5 @@
 """Defines the DNS server's options, and encodes them as one command-line argument for its process."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 

@@ -4,8 +4,6 @@ Access to the daemon is equivalent to root on its host. A TCP listener of the pr
 unless it requires client certificates.
 """
 
-from __future__ import annotations
-
 from ipaddress import IPv6Address, ip_address
 
 from adapters.shared.options.docker_proxy import ProxyOptions

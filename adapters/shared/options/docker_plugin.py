@@ -1,7 +1,5 @@
 """Parses the Docker plugin's options from those of `weave launch`, and encodes them as one argument for its process."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

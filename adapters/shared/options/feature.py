@@ -4,8 +4,6 @@ A `Feature` declares and parses the options, and `FeatureOptions` holds the pars
 features: event recording, the Docker plugin and Kubernetes support.
 """
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterable, Mapping
 from pathlib import Path

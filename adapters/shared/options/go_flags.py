@@ -5,8 +5,6 @@ Go's syntax allows a single dash and `--flag=false`. This is the only module tha
 an alternative, unless they turn the feature off. This module uses only the standard library.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from difflib import get_close_matches
 from itertools import islice

@@ -3,8 +3,6 @@
 The options are parsed before the password is known, so whatever starts or replaces an agent checks this afterwards.
 """
 
-from __future__ import annotations
-
 from adapters.shared.command_line import Failure
 from core.config import Config
 

@@ -6,8 +6,6 @@ to options before the command line is parsed. This module uses only the standard
 CHECKPOINT_DISABLE, DB_PREFIX, EXPECT_NPC, HAIRPIN_MODE, HOST_ROOT and IPTABLES_BACKEND are ignored.
 """
 
-from __future__ import annotations
-
 import argparse
 import socket
 from collections.abc import Mapping, Sequence

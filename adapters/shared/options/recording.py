@@ -1,7 +1,5 @@
 """The options `--record` and `--record-limit`, with which the agent saves its events to a file for later replay."""
 
-from __future__ import annotations
-
 import argparse
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

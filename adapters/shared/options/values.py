@@ -3,8 +3,6 @@
 An invalid value raises `SettingsError`, whose message names the option, the value and what is allowed.
 """
 
-from __future__ import annotations
-
 import argparse
 import ipaddress
 import re

@@ -1,7 +1,5 @@
 """A blocking client of the HTTP API of a Weave Net router."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection
 from typing import Any, TypeVar

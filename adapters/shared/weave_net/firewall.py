@@ -7,8 +7,6 @@ router that starts writes them again.
 Source: Weave Net's `net/bridge.go`, `net/ipsec/ipsec.go`, `net/expose.go` and `common/chains`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import shlex

@@ -11,8 +11,6 @@ The command may also die before the agent has connected. Its `weave launch` then
 If nothing listens on the socket and that file is not locked, no migration is in progress, and the agent starts at once.
 """
 
-from __future__ import annotations
-
 import fcntl
 import socket
 from collections.abc import Callable

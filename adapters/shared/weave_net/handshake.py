@@ -6,8 +6,6 @@ forwarding flows (`adapters/agent/migration/stale_flows.py`). No gossip or frame
 Source: version 2 of the protocol in Weave Net's `mesh/protocol.go` and `mesh/protocol_crypto.go`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import socket

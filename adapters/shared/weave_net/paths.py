@@ -1,7 +1,5 @@
 """Defines the paths and names that the CLI and the agent share while a host is migrated from Weave Net."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 GATEWAY_CONTAINER = "weave-gateway"

@@ -1,7 +1,5 @@
 """Runs an external program, such as `ip`, and returns its output, for the migration of a host from Weave Net."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 

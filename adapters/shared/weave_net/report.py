@@ -1,7 +1,5 @@
 """Parses the JSON report of a Weave Net router. Source: Weave Net's `prog/weaver/http.go` and `mesh/status.go`."""
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

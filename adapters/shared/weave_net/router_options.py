@@ -3,8 +3,6 @@
 Source: the flags in Weave Net's `prog/weaver/main.go`, and `launch` in its script.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from adapters.shared.command_line import Failure

@@ -4,8 +4,6 @@ A path such as `./data`, and every variable of `.env`, depends on the project's 
 another one, a mount can therefore change although nobody has edited it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from pathlib import PurePath

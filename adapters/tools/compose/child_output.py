@@ -4,8 +4,6 @@ A terminal or a file is passed to the program. A pipe is fed by this process, wh
 (`adapters.shared.command_line.run_program`).
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

@@ -1,7 +1,5 @@
 """Passes the evidence of `weave compose-up` to `core.compose.taking`, which decides. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from adapters.tools.compose.data import Kind

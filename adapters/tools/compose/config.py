@@ -3,8 +3,6 @@
 The input contains the project's environment values, so no error message quotes it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Advises how to keep the right data through a move that `weave compose-up` has refused. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator
 

@@ -1,7 +1,5 @@
 """Lists the data of a project's services, by the definition in `adapters.shared.docker.storage`. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum

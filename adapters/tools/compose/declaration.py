@@ -1,7 +1,5 @@
 """Derives what this host tells the others about a project, through its agent. It performs no I/O, and has no secret."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Explains why `weave compose-up` cannot write a file. It writes to two directories, often on different disks."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

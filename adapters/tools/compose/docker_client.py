@@ -3,8 +3,6 @@
 Whatever is not the plain case is left to the client. Source: docker/cli, cli-plugins/manager/ and cli/command/cli.go.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs Compose and Docker for `weave compose-up`, in the current directory. Every error is a `Failure`."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import io

@@ -3,8 +3,6 @@
 Source: compose-go, dotenv/parser.go.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 

@@ -4,8 +4,6 @@ That is so if another user owns it, if it has an ACL or further links, or if it 
 not atomic, so private copies of the old and the new contents are saved first, and `recover` repairs a torn file.
 """
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

@@ -8,8 +8,6 @@
 After each single change, `docker compose up` does the old thing, does the new thing, or fails.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Applies `core.compose.newest_placement` to a situation, and words the result. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Decides what Docker's gateway bridge needs, so that a conversion opens no port that was local. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from adapters.shared.command_line import Failure

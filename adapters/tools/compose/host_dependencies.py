@@ -7,8 +7,6 @@ The Compose files show such a connection by `depends_on`, or by an address in th
 also be set in the application's own files, so a service on the host's network gets a tentative note without evidence.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterator, Sequence

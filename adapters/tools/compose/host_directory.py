@@ -3,8 +3,6 @@
 People copy and sync a project's directory, and a copy with the host's part would start the first host's database.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

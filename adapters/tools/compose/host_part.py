@@ -1,7 +1,5 @@
 """Derives the override with which Compose runs only this host's services. It performs no I/O."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Collection

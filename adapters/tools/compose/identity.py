@@ -8,8 +8,6 @@
 - A nickname without a recorded peer name means the host that has it now.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

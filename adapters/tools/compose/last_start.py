@@ -5,8 +5,6 @@ before, and its containers still run as it has left them. The file is a cache: w
 because its digest covers the project's secrets.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Sequence

@@ -1,7 +1,5 @@
 """Measures the files in a container's writable layer through Docker's API, which needs no root privileges."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import datetime

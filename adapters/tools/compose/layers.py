@@ -1,7 +1,5 @@
 """Finds the data that `weave compose-up` would delete together with a container. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator
 

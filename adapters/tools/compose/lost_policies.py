@@ -3,8 +3,6 @@
 Policies select only containers that are on one of weavenet's networks, so the published ports that they closed open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from adapters.tools.compose.project import Project, listed

@@ -4,8 +4,6 @@ The rule: a service never starts on other storage than it last used, unless the 
 others' disks, so each refuses what its own evidence (`whereabouts.py`) speaks against. `CASES` lists the ways.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Those are read-only mounts and network shares. The new host looks for them, if i
 Otherwise the former host keeps the service, because a missing share or volume looks like that of a new installation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

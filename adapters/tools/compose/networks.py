@@ -1,7 +1,5 @@
 """Decides which of a project's networks must be replaced, and what that means for containers. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Says what will not work as it did on one host, in one line for each kind. It performs no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Sequence
 

@@ -9,8 +9,6 @@
 The next `weave compose-up` writes today's format. It performs no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from adapters.tools.compose.config import Fields

@@ -5,8 +5,6 @@ variable would be recreated without them: on another directory, or with the exam
 and mounts show that. Once the placement has created a container, any difference is the user's own edit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from pathlib import PurePath
 

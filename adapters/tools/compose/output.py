@@ -1,7 +1,5 @@
 """Prints the notes, plans and errors of `weave compose-up`."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable
 

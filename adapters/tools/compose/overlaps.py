@@ -4,8 +4,6 @@ Two mounts overlap if one contains the other, and one of them is data. A volume 
 Only a host that runs one of the two services judges them, because only it knows whether the path is a network share.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Compose 2 merges an override into a network's definition, but Compose 1 replaces
 repeats the network's flags, and for Compose 1 its `name`; without `internal`, the network would lose its isolation.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import sys

@@ -1,7 +1,5 @@
 """Turns the arguments of `weave compose-up` into a placement, and refuses one that cannot work. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 

@@ -3,8 +3,6 @@
 Source: compose-go, types/types.go.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

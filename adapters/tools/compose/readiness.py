@@ -1,7 +1,5 @@
 """Decides whether this host's services have come up, for `weave compose-up --wait`. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime
 from enum import Enum

@@ -27,8 +27,6 @@ Each change is followed by the reason why it is refused:
 - `--undo` takes containers off the networks on which policies protect them. Their published ports would open.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Executes the steps of a plan of `weave compose-up`. It decides nothing about services, containers or data."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path

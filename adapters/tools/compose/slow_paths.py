@@ -3,8 +3,6 @@
 Each read runs in a daemon thread, which is abandoned if it hangs, and does not delay the command's exit.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

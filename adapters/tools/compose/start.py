@@ -1,7 +1,5 @@
 """Starts this host's services, and waits for them: the two steps of `weave compose-up` that poll."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass

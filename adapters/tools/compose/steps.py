@@ -3,8 +3,6 @@
 Every step can be repeated, and none deletes a volume.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ Hosts with different versions share `weave.yaml`, and a host may be downgraded. 
 below these two, and keeps those that it does not know. Any other top-level key in `weave.yaml` is refused.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

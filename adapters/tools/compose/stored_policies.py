@@ -1,7 +1,5 @@
 """Reads the names of the policies from the journal, for the ways out of weavenet that must work without an agent."""
 
-from __future__ import annotations
-
 import os
 
 from adapters.shared.journal_query import query_journal

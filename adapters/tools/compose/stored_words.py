@@ -1,7 +1,5 @@
 """Adapts the placement in `weave.yaml` to a Compose file that has changed since. It performs no I/O."""
 
-from __future__ import annotations
-
 import shlex
 
 from adapters.shared.command_line import Failure

@@ -5,8 +5,6 @@ it still works after the package is gone. It keeps the host's part of the placem
 service of another host here, without its data. Like `--undo`, it needs `--force` if policies may have closed its ports.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Gathers the `Situation` of a project from its files, Docker, the disk and the agent. It changes nothing."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Finds out that a run of `weave compose-up` has changed nothing on this host, or that it would change nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from adapters.shared.docker.container import DockerContainer

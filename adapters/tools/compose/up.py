@@ -6,8 +6,6 @@ It acts only on its own host, and neither copies nor deletes data. `--send-to` i
 when needed, because that is slow.
 """
 
-from __future__ import annotations
-
 import gc
 import shlex
 from collections.abc import Callable, Iterable, Sequence

@@ -5,8 +5,6 @@ the placement that this host last applied or that `weave.yaml` has. A service th
 evidence of the services that have left the file and that it may succeed, because it may have been renamed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import PurePath

@@ -1,7 +1,5 @@
 """Opens the project in the current directory for one run of `weave compose-up`."""
 
-from __future__ import annotations
-
 from adapters.shared.command_line import Failure
 from adapters.shared.polling import polls
 from adapters.tools.compose import agent, env_update

@@ -4,8 +4,6 @@
 hosts their own daemons, `project` checks the directory that they copy, and `forward` makes their ports reachable.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

@@ -5,8 +5,6 @@ daemon, and killing that process kills every container. /run, /var/lib, /etc and
 Docker and weavenet use their default paths. This machine's other files are read-only, unless the lab was forced.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -26,8 +26,6 @@ A file lists the hosts, the links between them, and their containers:
     addresses = ["net:default"]
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A process in the host's network namespace inherits the listening socket. It is t
 killed with the host's other processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -8,8 +8,6 @@ Each link gets a /30 from 198.18.0.0/15, the benchmarking range of RFC 2544. The
 hosts can reach each other only through the overlay.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 import os

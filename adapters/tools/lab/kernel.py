@@ -6,8 +6,6 @@ are named `wnlab-<lab>-<host>` or `wnlab-<lab>-<host>.<container>`, veth ends ar
 iproute2 is run in batch mode, so startup takes milliseconds.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

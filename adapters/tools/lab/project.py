@@ -4,8 +4,6 @@ It holds one Compose project, or one in each subdirectory. The check only explai
 misses, such as one of `docker run`, is read-only on the lab's hosts.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 from collections.abc import Iterator

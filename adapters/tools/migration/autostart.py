@@ -5,8 +5,6 @@ A host that was set up according to Weave Net's manual has a script `/usr/local/
 old unit, renames both files, and leaves a link to weavenet's command. Each change is recorded before it is made.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

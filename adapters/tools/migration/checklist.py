@@ -3,8 +3,6 @@
 `notes` are about consequences that need no confirmation.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterable, Iterator
 

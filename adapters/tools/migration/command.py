@@ -3,8 +3,6 @@
 It parses the arguments, and runs the selected step, such as `--first`, `--finish`, `--clean` or `--revert`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -4,8 +4,6 @@ It takes over the address ranges that no migrated host has claimed, and removes 
 which has forwarded traffic between the two networks.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Sequence

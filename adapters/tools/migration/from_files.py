@@ -7,8 +7,6 @@ registers the DNS records.
 Unlike in a live migration, no gateway connects the two networks, so migrated hosts cannot reach unmigrated ones.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -5,8 +5,6 @@ so it conflicts with nothing on the host. It owns no addresses and makes only ou
 to change. The agent connects it to the bridge (`adapters/agent/migration/gateway.py`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Helpers for `weave import` (migration from Weave Net): running `ip`, querying Docker, polling, printing progress."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ container keeps its addresses and open connections. At startup, the agent adopts
 recovers its own after losing its database (`core.attach.orphans`).
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Collection, Iterator, Mapping

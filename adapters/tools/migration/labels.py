@@ -5,8 +5,6 @@ its proxy and its plugin, and not for those of Weave Net's `weave attach`. This 
 happen later on its own: Compose's labels would take a container out of the namespace `default` and its policies.
 """
 
-from __future__ import annotations
-
 from adapters.command.common import request_or_fail
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.workload import workload_form

@@ -1,7 +1,5 @@
 """`weave import --clean`: removes the remains of Weave Net from a migrated host. This cannot be undone."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -9,8 +9,6 @@ Until the agent is connected, a failure puts the host back on Weave Net. After t
 claimed its address ranges, so there is no rollback: repeating the command completes the remaining steps.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Finds who depends on Weave Net's Docker proxy, which runs inside its router and so stops during a migration."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Collection, Iterator

@@ -3,8 +3,6 @@
 The files come from the user: sizes are limited and every value is checked.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -5,8 +5,6 @@
 other, so that Weave Net learns all addresses that are in use before it allocates new ones.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sys

@@ -1,7 +1,5 @@
 """Inspects, starts and stops the Docker container in which Weave Net's router (its daemon) runs on this host."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 

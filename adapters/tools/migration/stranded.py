@@ -1,7 +1,5 @@
 """Names the containers that depend on weavenet, and will not work as before once a host has gone back to Weave Net."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 
 from adapters.shared.docker.container import DockerContainer

@@ -5,8 +5,6 @@ connections are blocked, and its address ranges are read for the last time. Othe
 range to another host, and both networks would allocate from that range. Traffic keeps flowing until the router stops.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import ipaddress

@@ -1,7 +1,5 @@
 """Finds the user's systemd units that call Weave Net's script, and stops or starts one without affecting the router."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 from collections.abc import Iterator

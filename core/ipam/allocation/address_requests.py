@@ -4,8 +4,6 @@
 address.
 """
 
-from __future__ import annotations
-
 from core.component import Component
 from core.context import Context
 from core.effects import Answer, Ok

@@ -7,8 +7,6 @@ timers to this module, and releases the addresses that `expired` returns.
 Source: Weave Net has the same grace period.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

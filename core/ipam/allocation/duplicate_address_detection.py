@@ -19,8 +19,6 @@ The response decides as follows:
 Source: RFC 5227 §2.1. Its timeouts of several seconds are meant for networks without an allocator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

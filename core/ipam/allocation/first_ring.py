@@ -13,8 +13,6 @@ Such a ring exists before anyone has asked for it, so it must not keep two netwo
   become provisional (`core.attach.renumbering`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.component import Component

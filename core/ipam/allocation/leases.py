@@ -6,8 +6,6 @@ container keeps its address. The allocator therefore also checks the leases of o
 an address that is in use elsewhere.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import replace

@@ -4,8 +4,6 @@ The mode is not stored. `mode_of` derives it from the host's present condition, 
 `PERMISSIONS` whether it may serve a request. A host is suspended while it is cut off or shutting down.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import NamedTuple
 

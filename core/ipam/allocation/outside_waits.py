@@ -6,8 +6,6 @@ A host that is cut off must still start containers. So when no other host can gr
 `WAIT_MS`, the request accepts any address of its subnet.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.ipam.ring.space_requests import PROMPT_MS
 

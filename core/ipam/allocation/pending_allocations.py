@@ -5,8 +5,6 @@ addresses, an error, or the ranges to request from other hosts. It has no side e
 cleanup. When a request waits for long, this module logs the reason, because the client cannot see it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 

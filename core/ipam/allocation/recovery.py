@@ -5,8 +5,6 @@ to publish them again as this host's current records, before the old copies are 
 former division of the allocation range (its ring, `core.ipam.ring.ring`), unless it had left with `weave reset`.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.facts.causes import Mark
 from core.facts.keys import is_decided_key, read_address_key, ring_prefix

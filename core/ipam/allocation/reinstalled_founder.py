@@ -14,8 +14,6 @@ The host abandons its ring only if all of the following are true:
 - The other ring has the same IP range, has had several owners, and is not tentative.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Protocol
 

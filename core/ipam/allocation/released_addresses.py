@@ -22,8 +22,6 @@ These rules apply to both:
 - A host keeps 1,024 records, or 128 in a network of more than 32 hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from core.component import Component

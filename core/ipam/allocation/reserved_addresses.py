@@ -5,8 +5,6 @@ hosts from allocating the address. The others succeed without one, because an ad
 simultaneous requests, all but one are refused, and succeed when the driver repeats them.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.defaults import RESERVED_IDENT_PREFIX
 from core.facts.keys import read_address_key

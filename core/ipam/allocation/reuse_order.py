@@ -7,8 +7,6 @@ The successor of a first host allocates from the upper half of each subnet first
 again starts at the bottom.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from enum import Enum, auto

@@ -8,8 +8,6 @@ restart risks no duplicate that the running container would not have risked.
 Spares are leases, so they survive a reboot. The allocator releases them when the host's lease is renewed.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.causes import Cause, Mark, Reason

@@ -4,8 +4,6 @@ The transfer is complete when the recipient publishes that it owns the addresses
 nothing else: containers keep their addresses, and the host remains a member of the network, so it can come back.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord

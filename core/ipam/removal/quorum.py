@@ -12,8 +12,6 @@ The set depends only on the replicated state, so hosts with the same state compu
 hash of the set (its ballot), which lets hosts detect disagreement.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
 

@@ -8,8 +8,6 @@ The leaving host requests its own last fact from its neighbours (`Need`), and a 
 neighbour sends it only after an fsync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from core.component import Component

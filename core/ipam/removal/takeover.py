@@ -10,8 +10,6 @@ its addresses twice. So the host that runs the command (the remover) proceeds in
 documented as unsafe.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace

@@ -48,8 +48,6 @@ could not start containers. Waiting is cheaper: it only leaves one host's addres
 Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from functools import partial
 

@@ -3,8 +3,6 @@
 The times are kept in memory. A peer that this agent has never reached counts as unreachable since the agent started.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.component import Component

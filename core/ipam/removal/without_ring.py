@@ -4,8 +4,6 @@ No address changes its owner, so no vote is needed. If a target has joined a rin
 has written further facts, and the removal does not count where those are known (`core.facts.removed_peers`).
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.facts.removed_peers import retire
 from core.facts.types import HomeRecord, SeedAccepted

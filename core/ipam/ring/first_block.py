@@ -4,8 +4,6 @@ The first host of a network owns the whole range (`core.ipam.allocation.first_ri
 other host can start containers while the first host is unreachable.
 """
 
-from __future__ import annotations
-
 from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.types import MigrationRecord

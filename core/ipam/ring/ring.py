@@ -8,8 +8,6 @@ order in which claims arrive, so all hosts converge on the same map.
 This module only reads claims; `core.ipam.ring.owned_ranges` writes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise

@@ -10,8 +10,6 @@ The first block has 256 addresses, or 1/64 of the subnet if that is less, with a
 than half of the donor's largest free block.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from core.context import Context

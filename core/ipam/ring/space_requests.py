@@ -14,8 +14,6 @@ behind a relay may change no fact and no route, so a relayed request is repeated
 A grant arrives as a replicated record rather than as a response; the allocator then stops requesting the range.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum

@@ -28,8 +28,6 @@ The commands write these facts:
 Source: Shapiro et al., "A comprehensive study of convergent and commutative replicated data types" (2011).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import cached_property
 from hashlib import blake2b

@@ -1,7 +1,5 @@
 """The alarms of the network lock: this host is revoked, hosts share a key, or a revoked host has changed something."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from functools import partial

@@ -7,8 +7,6 @@ A cut-off would be no protection: a revoked host could then void the policies of
 of the access list, which every version keeps, saves outside its journal and inherits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

@@ -4,8 +4,6 @@ A removed host is purged after a day, together with its key, and can then no lon
 invitation with which it joined, and any member admits it again while that is valid.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from core.context import Context

@@ -3,8 +3,6 @@
 After losing its journal, the host is therefore still locked, and still recognises its neighbours.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """The data types for the status of the network lock, for `weave ls`, `weave status` and the web UI."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.types import PeerName

@@ -5,8 +5,6 @@ the list of all hosts, which for 1,000 hosts would be a million records. So only
 record each. The rest are packed into compressed lists.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice

@@ -7,8 +7,6 @@ The result is used to report status and problems, and by `remembered_addresses`.
 dialled, because a host that is relaunched there without peers has no other way to rejoin.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from core.context import Context

@@ -4,8 +4,6 @@ A `Dial` cancels the attempt to the same target that is in progress. That helps 
 lookup or a handshake over a slow line would never finish, and each cancelled handshake counts as a password guess.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.effects import Dial
 from core.events import DialFailed, DialProgressed, DialStage, LinkUp

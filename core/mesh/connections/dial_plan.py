@@ -1,7 +1,5 @@
 """The result of `dial_rules`: whom this host dials, at which addresses, and why. `weave why` prints these texts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum

@@ -21,8 +21,6 @@ that has dialled such an address on its own keeps trying the private address tha
 connection moves back when that works again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 

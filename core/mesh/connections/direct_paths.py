@@ -15,8 +15,6 @@ neighbour discovery is always broadcast, and a host that has just booted knows n
 Source: Tailscale, whose packets use a relay until a direct path is found.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.context import Context

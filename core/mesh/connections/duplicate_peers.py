@@ -6,8 +6,6 @@ response, the original is still running, and the newcomer is refused. This modul
 them, both on the refusing host and on the clone.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from core.context import Context

@@ -4,8 +4,6 @@ An argument selects the targets with the same host and port. It does not select 
 has moved, repeating `weave forget OLD` must not remove the new address.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the members to which an underlay address has last belonged, from the facts of all hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

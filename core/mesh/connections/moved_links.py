@@ -4,8 +4,6 @@ Discovery reads the addresses in other hosts' links whenever the graph changes. 
 withdrawn, as after a restart of either end, changes no graph. `dial_planner` then reads them again.
 """
 
-from __future__ import annotations
-
 from core.facts.index import FactIndex
 from core.facts.types import LinkRecord
 from core.types import PeerName

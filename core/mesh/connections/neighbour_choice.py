@@ -15,8 +15,6 @@ Source: Law and Siu, distributed construction of random expander networks (2003)
 trees.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterator
 from functools import lru_cache

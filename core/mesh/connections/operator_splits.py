@@ -7,8 +7,6 @@
 3. Sides join when a host gets a target on another side, or if the forgotten host retires while they are connected.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Both are facts, from which `weave forget` on any host computes the groups (`oper
 an earlier `weave forget` of its peer, also one that returns from a previous incarnation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from itertools import islice
 

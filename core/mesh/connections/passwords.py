@@ -7,8 +7,6 @@ which password to use. If the handshake fails, the client reconnects with the ne
 The agent and the simulator share these functions. The agent's state machine (`core.replica`) never sees a key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 

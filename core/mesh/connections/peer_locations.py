@@ -3,8 +3,6 @@
 These are pure functions. `dial_rules` decides which of the addresses are dialled.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 

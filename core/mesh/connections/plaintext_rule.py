@@ -13,8 +13,6 @@ it does not need the API server after a restart.
 Data flows only between hosts that have a session, so this rule covers the data ports too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from core.context import Context

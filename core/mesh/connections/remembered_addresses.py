@@ -18,8 +18,6 @@ A host dials these addresses at intervals that grow from 2 s to 12 s.
 - These addresses cause no warning, and are not listed in `weave status targets` or `weave status connections`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial

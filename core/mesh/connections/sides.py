@@ -4,8 +4,6 @@ A group is a set of hosts that have each other as targets, directly or through o
 and does not reconnect to the other sides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from core.types import PeerName

@@ -15,8 +15,6 @@ connects two sites.
 A host changes its links at most every 4 seconds, because each change is sent to every host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 

@@ -4,8 +4,6 @@ The record describes the network, not its writer. So if it vanishes, because its
 purged, the hosts that have seen it publish it again. Otherwise an older record would come back into force.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.context import Context

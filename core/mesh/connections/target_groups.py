@@ -1,7 +1,5 @@
 """Reads from the facts which hosts have each other as targets, and which have run `weave forget` for each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

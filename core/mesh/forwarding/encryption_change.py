@@ -8,8 +8,6 @@ tunnels open together:
 3. The kernel gets the new IPsec policy. Traffic returns to VXLAN when probes over VXLAN succeed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ the first. This module remembers the other neighbours for two reasons: the recor
 and one of them is the fallback if the request times out.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from core.types import LinkId

@@ -3,8 +3,6 @@
 Delivery is best effort; the sender retries. Only requests for address space and their refusals are relayed.
 """
 
-from __future__ import annotations
-
 from core.context import Context
 from core.effects import Send
 from core.mesh.connections.sessions import Sessions

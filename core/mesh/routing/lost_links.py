@@ -6,8 +6,6 @@ in its heartbeats (`Heartbeat.lost_links`), which need no disk. A neighbour keep
 and drops the peers that have no other path (`core.mesh.routing.topology`). Reports are not relayed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.context import Context

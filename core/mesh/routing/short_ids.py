@@ -7,8 +7,6 @@ A host keeps its short ID across restarts, so that no kernel state has to change
 back, it recovers the ID from its own kernel, or from the records that other hosts have replicated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 

@@ -6,8 +6,6 @@ to a limit, as in the SPF throttling of OSPF routers.
 Source: the SPF back-off of link-state routing protocols (RFC 8405).
 """
 
-from __future__ import annotations
-
 HOLD_MS_PER_PEER = 15
 """The work for one change grows with the network, and so does the longest hold time."""
 HOLD_MS_MAX = 1_500

@@ -19,8 +19,6 @@ Broadcast and multicast count as traffic from 10 packets per second.
 Source: BFD (RFC 5880 §6.8, asynchronous mode with its remote state; §6.6, demand mode).
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 INTERVAL_MS = 250

@@ -12,8 +12,6 @@ The clocks of the two ends need not agree. The figures are computed only on requ
 Source: RTCP receiver reports (RFC 3550 §6.4.1).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, replace
 from typing import NamedTuple

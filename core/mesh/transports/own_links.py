@@ -5,8 +5,6 @@ ends, and carries only the traffic between them. Private links reduce the amount
 `core.mesh.connections.sparse_graph` decides which links to publish.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from core.context import Context

@@ -6,8 +6,6 @@ names. It moves when the transport of the direct link changes, or when traffic s
 This module only observes. It writes no fact and sets no timer, so recordings do not depend on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 

@@ -5,8 +5,6 @@ is running and reporting on that neighbour. `core.mesh.transports.transport_sele
 An input that is not in a transition table leaves the state unchanged.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 

@@ -3,8 +3,6 @@
 Labels count only as far as the policies name them, because Compose gives each container labels of its own.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Hashable, Iterable, Sequence
 

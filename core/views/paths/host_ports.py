@@ -12,8 +12,6 @@ A policy sees the client's address as it is after the translation:
 Docker's userland proxy also hides every client that uses IPv6, localhost or the host's address on the overlay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from core.attach.exposure import is_in_named_network, service_addresses

@@ -4,8 +4,6 @@ On the overlay, `are_neighbours` decides that. `KnownContainer.overlay_links` is
 that cannot afford to try every pair. On Docker's bridges, `KnownContainer.shared_bridges` decides it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The advice never connects a container to another project because that project happens to have a service of the name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from shlex import quote

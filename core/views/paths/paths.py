@@ -28,8 +28,6 @@ These views use only a part of the model:
   ask `Paths`. They share `masqueraded_as` and the samples.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import copy
 from dataclasses import replace

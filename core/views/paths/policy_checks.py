@@ -4,8 +4,6 @@
 `tests/docker/versions/test_why_agrees_with_packets.py` compares the result with real packets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

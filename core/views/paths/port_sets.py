@@ -1,7 +1,5 @@
 """Defines sets of destination ports, as `reachability` returns them, with their intersection and their text."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import product
 from typing import NamedTuple

@@ -10,8 +10,6 @@ Every verdict is that of `Paths.policy_outcome`. This module only avoids asking 
 The verdicts therefore grow with the number of rules, and not with the number of pairs.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The result of following a connection, or a part of its path, through the network policies."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 

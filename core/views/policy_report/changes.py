@@ -1,7 +1,5 @@
 """The results of comparing two sets of policies, as values. `wording` turns them into lines."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto

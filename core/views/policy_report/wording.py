@@ -1,7 +1,5 @@
 """Names services, and words the changes of a report."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
 

@@ -1,7 +1,5 @@
 """Finds the advice for the causes of a project's failure, which `weave why` and the web UI both show."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from core.health.diagnostic import ReportedProblem

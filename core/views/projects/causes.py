@@ -1,7 +1,5 @@
 """Describes why a project is down: each cause once, with the command that shows the details or repairs it."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 

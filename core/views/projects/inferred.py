@@ -4,8 +4,6 @@ This is all that is known about a project without a declaration. It also covers 
 networks, other projects, and hosts that cannot declare.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Reports the containers that their hosts have refused to start, or have stopped (`core.compose.start_guard`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Lists the containers of Compose services on all hosts, whether or not they are on our networks."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 

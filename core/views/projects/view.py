@@ -9,8 +9,6 @@ it, or is cut off on a bridge. Whatever else differs from its placement is a war
 all hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 

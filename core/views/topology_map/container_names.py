@@ -3,8 +3,6 @@
 A container runtime's hexadecimal ID is never used as a name.
 """
 
-from __future__ import annotations
-
 import re
 
 from core.containers.index import by_holder

@@ -1,7 +1,5 @@
 """Keeps the failing and missing replicas of Compose services on the topology map, although they have no interface."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from core.containers.description import PAUSED, STOPPED, UNHEALTHY

@@ -5,8 +5,6 @@ An item has `name kind selects ingress egress uncovered problem author at_ms`. A
 these three, a text may say why there is no list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from core.policy.equivalence_classes import WorkloadId

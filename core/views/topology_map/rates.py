@@ -4,8 +4,6 @@ The datapath counts bytes per remote peer, not per next hop. Outbound traffic is
 peer, and inbound traffic is assumed to take the same route.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from core.types import PeerName, ShortId

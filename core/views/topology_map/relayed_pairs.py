@@ -11,8 +11,6 @@ An item has the ID that a link between the two hosts would have, and these field
 A snapshot has the pairs only while there are few. Otherwise, the web UI requests `routes_of` the selected host.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.index import FactIndex

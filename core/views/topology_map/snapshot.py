@@ -8,8 +8,6 @@ Invariant: applying a diff's `put` and `gone` to the first snapshot yields the s
 `model.mjs`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Draws the web UI's map of one `Snapshot`. The present and the past both use it, so they cannot differ in content."""
 
-from __future__ import annotations
-
 from core.facts.membership import membership_of
 from core.views.departed_hosts import departed_hosts
 from core.views.policy_access import AccessCache, policy_access

@@ -1,7 +1,5 @@
 """Explains an IP address for `weave why`: its current and previous holders, and which hosts have owned its range."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import replace

@@ -5,8 +5,6 @@ others, as they do before a purge. The copy of a policy or service names the ori
 nobody, so it is attributed to the host whose record arrived here first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TypeVar

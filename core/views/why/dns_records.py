@@ -1,7 +1,5 @@
 """Explains a DNS name: which hosts registered its records and when, and which records are currently not served."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.containers.description import READY

@@ -1,7 +1,5 @@
 """Explains what Docker reports about an attached container: whether it is ready, and whether it is listed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.containers.description import READY

@@ -5,8 +5,6 @@ history, and `explain` returns the explanation. Both are pure. An argument can m
 container and a DNS name; all of them are then explained.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace

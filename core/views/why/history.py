@@ -5,8 +5,6 @@ fact with the time when this host received it, so `weave why` can show earlier s
 holders. `adapters/agent/storage/history_reader.py` reads the file.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from crdt.fact import Fact, Origin

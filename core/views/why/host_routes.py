@@ -1,7 +1,5 @@
 """Describes for `weave why web db:5432` how the hosts at the two ends are connected."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from itertools import pairwise

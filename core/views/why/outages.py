@@ -4,8 +4,6 @@ The rule is that of `core.mesh.routing.topology`: a route needs links that both 
 outages of a relayed peer are found too, and those of earlier runs of the agent. Times are on this host's wall clock.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

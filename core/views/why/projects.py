@@ -1,7 +1,5 @@
 """Explains Compose projects, Docker networks, and the containers that have no interface on the overlay."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 
 from core.containers.description import READY

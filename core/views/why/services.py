@@ -1,7 +1,5 @@
 """Explains a service (a load-balanced port): which host defined it, its healthy backends, and earlier definitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from core.facts.keys import service_key

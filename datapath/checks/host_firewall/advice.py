@@ -3,8 +3,6 @@
 The commands open only the traffic that the finding names. Where a frontend cannot do that, the advice states the rest.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

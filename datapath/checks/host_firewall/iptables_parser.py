@@ -4,8 +4,6 @@ A match or target that is not listed here is never guessed: it becomes `Opaque.U
 Source: iptables-extensions(8).
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Translates the comparisons in nft's JSON into the conditions of `rules.py`. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -8,8 +8,6 @@ misprints native rules, for example without their sets. Only the rules with an e
 iptables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Describes the packets of weavenet's connections as each netfilter hook sees them. It performs no I/O."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from datapath.checks.host_firewall.decision import ALL_PRIORITIES, Path, Step

@@ -1,7 +1,5 @@
 """Reads the rules of other programs from nftables and both backends of iptables, which ufw and firewalld also use."""
 
-from __future__ import annotations
-
 import errno
 import re
 

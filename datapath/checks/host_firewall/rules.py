@@ -4,8 +4,6 @@ A packet is only partly known, and a rule may be only partly understood. A condi
 or None if both are possible.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterable, Mapping

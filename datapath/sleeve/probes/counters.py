@@ -10,8 +10,6 @@ uses netlink, so reading the counters never waits for the RTNL lock.
 Source: linux/bpf.h.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -16,8 +16,6 @@ these cases:
   both directions. An MTU black hole therefore keeps costing traffic.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 IDLE_MS = 17_500

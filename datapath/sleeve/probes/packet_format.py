@@ -19,8 +19,6 @@ the echo was held in microseconds (3), and the count of received probes (1). In 
 the next probe.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from hashlib import blake2b

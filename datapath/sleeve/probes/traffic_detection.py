@@ -6,8 +6,6 @@ It therefore calls `Usage.look` periodically, which reads the per-peer packet co
 frames, which need probes of the path MTU. If the counters cannot be read, all paths count as carrying large frames.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from typing import Protocol

@@ -4,8 +4,6 @@ A *scene* is a period of activity, and all scenes have the same scale. A long id
 fixed width, labelled with its duration.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Assembles a simulation's event diagram as an SVG file: selects the rows (strips) to show, and notes omissions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

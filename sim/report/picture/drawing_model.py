@@ -4,8 +4,6 @@ Each host has a horizontal lane, indexed like the host. `NETWORK` is the lane ab
 paths or all hosts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from enum import Enum

@@ -3,8 +3,6 @@
 Captions are drawn as flags on poles of different heights, so that no flag covers another flag or its pole.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 

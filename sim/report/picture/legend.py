@@ -1,7 +1,5 @@
 """Draws the legend of a simulation's timeline (its diagram of events), with only the symbols that occur in it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from sim.report.picture import svg

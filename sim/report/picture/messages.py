@@ -3,8 +3,6 @@
 Messages in quick succession share one arrow, and the arrow of a lost message ends short of its destination.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import dataclass

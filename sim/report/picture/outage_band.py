@@ -3,8 +3,6 @@
 Unlike the strips below it, the band has a linear time axis, so that durations can be compared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import count, groupby

@@ -1,7 +1,5 @@
 """Renders a simulation's timeline (its diagram of events) as a web page without scripts or network requests."""
 
-from __future__ import annotations
-
 from xml.sax.saxutils import escape
 
 from sim.report.picture import outage_band, svg

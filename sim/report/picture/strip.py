@@ -4,8 +4,6 @@ Each public function draws one layer, such as the time axis, the hosts' lanes, k
 responses to user requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from core.effects import Ok

@@ -3,8 +3,6 @@
 Its light and dark palettes follow the reader's preferred colour scheme.
 """
 
-from __future__ import annotations
-
 from sim.report.picture.svg import FAMILY
 
 LIGHT = {

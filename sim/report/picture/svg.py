@@ -7,8 +7,6 @@ request these fonts in that order.
 Source: Adobe's font metrics (Helvetica.afm), in thousandths of the font size.
 """
 
-from __future__ import annotations
-
 import re
 from xml.sax.saxutils import escape, quoteattr
 

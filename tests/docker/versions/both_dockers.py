@@ -1,7 +1,5 @@
 """A common interface to test hosts that run the oldest and the newest tested version of Docker."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

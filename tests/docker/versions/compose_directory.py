@@ -1,7 +1,5 @@
 """A Compose project's directory on the hosts of a pair, and the fixtures for tests of `weave compose-up`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

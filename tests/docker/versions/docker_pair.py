@@ -1,7 +1,5 @@
 """Two linked hosts with the oldest or the newest tested Docker, each with an agent, and an external DNS server."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Helpers for hosts with the newest Docker. Tests that need it import `pytestmark` from here."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Two Docker hosts and an external machine, with servers that record which connections and datagrams arrive."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import selectors

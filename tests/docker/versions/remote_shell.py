@@ -3,8 +3,6 @@
 `tests/docs/test_compose_transfer.py` uses real SSH.
 """
 
-from __future__ import annotations
-
 from tests.docker.versions.docker_pair import ADDRESSES, Pair
 
 SERVER = """

@@ -1,7 +1,5 @@
 """What a host with the oldest or the newest Docker lets through: to isolated subnets, and to Docker's API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

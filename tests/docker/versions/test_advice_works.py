@@ -1,7 +1,5 @@
 """Follows the advice of `weave why` and `weave service ls`, and checks the result with packets."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

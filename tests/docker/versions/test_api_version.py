@@ -1,7 +1,5 @@
 """Tests that every request names an API version that the daemon offers, while Docker changes under a running agent."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import socket

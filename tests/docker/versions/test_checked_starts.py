@@ -1,7 +1,5 @@
 """Tests that no start gives a service the wrong data, with the oldest and the newest Docker."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -4,8 +4,6 @@ To compare the Compose files of another directory (see `comparison/deployment.py
 differences that the manual does not list then fail the test.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each test runs a project on Docker's own networks, converts it, and then follows the advice that it has got.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

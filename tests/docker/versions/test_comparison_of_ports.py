@@ -3,8 +3,6 @@
 The servers and clients are sockets that this process opens in the namespaces of the containers and of the host.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

@@ -3,8 +3,6 @@
 The files only add the network `weave`. On the second host, an override keeps the stateful services from starting.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests `weave compose-up` on two hosts with the newest Docker and Compose."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

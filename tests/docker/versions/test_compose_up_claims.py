@@ -1,7 +1,5 @@
 """Tests that the network remembers where data was last used, with real agents and the newest Docker and Compose."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

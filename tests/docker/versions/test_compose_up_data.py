@@ -1,7 +1,5 @@
 """Tests that `weave compose-up` keeps services with their data, on two hosts with the newest Docker and Compose."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

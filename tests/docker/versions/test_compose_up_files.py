@@ -1,7 +1,5 @@
 """Tests how `weave compose-up` finds and writes a project's files, with the oldest Compose that it supports."""
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that a spread project sees the files that it would see on one host, with the newest Docker and Compose."""
 
-from __future__ import annotations
-
 import re
 import shlex
 

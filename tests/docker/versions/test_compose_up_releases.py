@@ -1,7 +1,5 @@
 """Tests repeated runs of `weave compose-up` with real Docker: following, releases, and runs that change nothing."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 

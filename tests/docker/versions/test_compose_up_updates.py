@@ -1,7 +1,5 @@
 """Tests updates of a placed project: of its images from a real registry, of its file, and of weavenet itself."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.docker.versions.compose_directory import IDLE, OLD_WEAVE, Directory, install_previous, on_both

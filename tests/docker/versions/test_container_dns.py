@@ -1,7 +1,5 @@
 """DNS as Docker users see it, with the oldest and the newest Docker: names, /etc/hosts and resolv.conf."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

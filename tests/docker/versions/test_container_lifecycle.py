@@ -1,7 +1,5 @@
 """Tests the container lifecycle on the newest Docker: recreation, updates, bypassing the proxy, and power failure."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests starting containers before IPAM has a quorum, and as a user other than root."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Follows the notes of `weave compose-up` on connections that run through the host, with real Docker and packets."""
 
-from __future__ import annotations
-
 import re
 
 from tests.docker.versions.compose_directory import IDLE, Directory, on_both

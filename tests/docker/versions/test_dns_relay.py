@@ -1,7 +1,5 @@
 """DNS in containers that have other servers besides ours, on two hosts with the oldest and the newest Docker."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A host with a VPN, whose Docker daemon keeps published ports on 127.0.0.1, and has no userland proxy."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

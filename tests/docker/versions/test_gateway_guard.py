@@ -1,7 +1,5 @@
 """Tests with real daemons that the addresses on `docker_gwbridge` are bound as Docker has assigned them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The same Compose projects run on plain Docker, and then on weavenet: as they sta
 `weave expose`. Each container probes all others, the hosts, their LANs and the outside (`isolation/probes.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path

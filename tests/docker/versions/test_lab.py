@@ -1,7 +1,5 @@
 """Tests labs with Docker, with the oldest Docker and Compose. `test_debian_package.py` has the newest ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

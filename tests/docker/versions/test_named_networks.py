@@ -3,8 +3,6 @@
 `test_comparison.py` compares its names and its reachability with those of Docker's own networks.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

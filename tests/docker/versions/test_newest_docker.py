@@ -1,7 +1,5 @@
 """Tests the Docker proxy and plugin on two hosts with Debian sid's Docker, Python, nftables and libraries."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests policies on Docker's bridges, with real packets."""
 
-from __future__ import annotations
-
 import json
 import select
 import socket

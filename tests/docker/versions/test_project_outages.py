@@ -3,8 +3,6 @@
 PostgreSQL runs at home, and the web server on the server. A visitor's request decides whether the project works.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Follows the manual's procedure for uninstalling on one of two hosts, with real Docker, through a reboot."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The agent as a container of the newest Docker with userns-remap."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Under a policy, only the connections that work without any are tried, so a packe
 `SEEDS` and `FIRST_SEED` choose the rounds of `test_many_random_policies`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """A test network for DNS: two real agents with their DNS servers, and third-party resolvers that query them."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

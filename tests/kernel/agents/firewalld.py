@@ -1,7 +1,5 @@
 """Runs Debian's firewalld with a private D-Bus in a test host's network namespace, without installing it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Finds out with packets what containers reach of the host A, which has no firewall, and of the LAN behind it."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import socket

@@ -1,7 +1,5 @@
 """A lab of two hosts whose router delays and drops packets in userspace, because not every kernel has netem."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

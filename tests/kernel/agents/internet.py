@@ -3,8 +3,6 @@
 The documentation ranges stand for the internet. The router `R` has the last address of every subnet.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import subprocess

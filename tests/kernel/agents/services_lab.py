@@ -3,8 +3,6 @@
 It has three connected hosts, a separate overlay that uses the same addresses, and two external machines.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import socketserver

@@ -1,7 +1,5 @@
 """Builds spoofed frames, sends them from a raw socket in a container, and captures which containers receive them."""
 
-from __future__ import annotations
-
 import ipaddress
 import select
 import socket

@@ -1,7 +1,5 @@
 """Tests moving an IP address between hosts: after a clean detach, after a host fails, and when that host returns."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

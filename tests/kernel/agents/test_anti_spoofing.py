@@ -1,7 +1,5 @@
 """Tests that containers cannot join the network as hosts, spoof MAC addresses, or evade policy by other EtherTypes."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests with real agents that a host which nobody has opened admits no stranger, and that private networks work."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

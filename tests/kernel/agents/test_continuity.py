@@ -1,7 +1,5 @@
 """Tests traffic continuity while an agent is stopped, killed or upgraded, or its host loses links or interfaces."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

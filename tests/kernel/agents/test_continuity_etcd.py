@@ -4,8 +4,6 @@ etcd members send heartbeats every 100 ms. After a second without one they elect
 flight. The three members run on three hosts in a line, so two of them communicate through the third.
 """
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Kills each of an agent's processes in turn, and checks that the kernel keeps forwarding 1,000 packets per second."""
 
-from __future__ import annotations
-
 import os
 import random
 import re

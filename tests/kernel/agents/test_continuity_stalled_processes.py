@@ -1,7 +1,5 @@
 """Stalls all weavenet processes on one or all hosts, while the kernel forwards 1,000 packets per second."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -3,8 +3,6 @@
 Skipped where `dig` or `musl-gcc` is missing; `./setup.sh VENV test` installs them.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Tests dual-stack IPv4 and IPv6 on three real hosts in a line, over VXLAN and over the userspace transport."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests two cloned machines with the same peer name: both report the conflict, and no command hangs."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """Tests an export with an address on real agents, beside a program on that port and a host of the previous release."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests `weave expose`: reachability, source NAT, coexistence with other firewall rules, and cleanup."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests that real agents recover without a manual restart from faults of hosts, addresses, processes and firewalls."""
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import os

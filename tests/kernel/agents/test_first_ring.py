@@ -1,7 +1,5 @@
 """Hosts that have joined each other form one ring without `weave prime`, also if some run the previous release."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator

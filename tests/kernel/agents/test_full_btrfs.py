@@ -1,7 +1,5 @@
 """An agent on a full Btrfs keeps running as on any full disk. Where the kernel kills it, that is logged."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests real agents under host turnover: cloud instances that disappear, and a first host that is reinstalled."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Outages of real agents show as status codes until they are repaired, and all responses match the OpenAPI file."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sqlite3

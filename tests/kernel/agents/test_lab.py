@@ -1,7 +1,5 @@
 """Tests `weave lab`, which builds test networks from namespaces: setup, link failures and cleanup."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

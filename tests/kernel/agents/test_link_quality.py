@@ -1,7 +1,5 @@
 """Compares the link quality that real agents report with what `ping` measures, on a link with delay and loss."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.kernel.agents.impaired_link import impaired_pair, metric, ping_figures

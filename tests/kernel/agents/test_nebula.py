@@ -1,7 +1,5 @@
 """Tests that the real mesh VPN Nebula stays on the underlay while it carries the overlay."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

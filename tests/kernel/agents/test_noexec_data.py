@@ -1,7 +1,5 @@
 """Tests that the launch and the doctor name a data directory from which containers cannot run the proxy's shim."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

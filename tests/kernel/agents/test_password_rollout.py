@@ -1,7 +1,5 @@
 """Tests that real hosts lose no packets while a password is enabled, changed and disabled, and keys are rotated."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

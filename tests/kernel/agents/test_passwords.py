@@ -1,7 +1,5 @@
 """Tests password authentication between real agents: who may connect, the errors, and that the password never leaks."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

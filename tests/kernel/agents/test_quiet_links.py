@@ -1,7 +1,5 @@
 """Tests real agents on a link that carries only small frames, until large ones meet an MTU black hole."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

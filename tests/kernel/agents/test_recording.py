@@ -1,7 +1,5 @@
 """Tests that the recorded events of a real agent (`--record`) replay to the same decisions."""
 
-from __future__ import annotations
-
 import io
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests the manual's steps for replacing the server of a locked network whose other hosts accept no connections."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 

@@ -4,8 +4,6 @@ The homes A and B each have a link to the servers V and W. Neither server forwar
 link to each other.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

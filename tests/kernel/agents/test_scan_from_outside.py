@@ -4,8 +4,6 @@ The scanner has a route through the host to all private ranges. It tries every p
 address of the host, of its container, and of a machine on its private LAN.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import sys

@@ -1,7 +1,5 @@
 """Tests a host that is dialled at another address than the source of its route back, such as a floating IP address."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

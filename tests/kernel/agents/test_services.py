@@ -1,7 +1,5 @@
 """Tests `weave service` end to end with real agents: exported and imported ports, updates and faults."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

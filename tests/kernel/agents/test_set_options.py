@@ -1,7 +1,5 @@
 """`weave set` changes one option of a real agent, and keeps its other options, its peers and its key."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests connections over a shared subnet with real agents, at two sites that use the same private range."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """A host that skips a release is told what to do, and no agent of this release runs on the old kernel objects."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that `--host` is the source address where the route's does not work, and only there."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

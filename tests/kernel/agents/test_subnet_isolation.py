@@ -1,7 +1,5 @@
 """Tests subnet isolation on two hosts: containers cannot reach another subnet, even by spoofing or forwarding."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

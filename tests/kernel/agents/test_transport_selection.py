@@ -1,7 +1,5 @@
 """Tests transport selection between real hosts with blocked ports, MTU black holes, packet loss, NAT and relays."""
 
-from __future__ import annotations
-
 import itertools
 import re
 import time

@@ -1,7 +1,5 @@
 """Tests hosts between which only TCP is allowed: frames use a TCP tunnel, which does not delay control messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 

@@ -1,7 +1,5 @@
 """Tests underlay problems: a path MTU black hole, a strict firewall, and the policy routing of a VPN."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests an overlay on a mixed underlay: hosts A and B are connected only by IPv6, and B and C by IPv4."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests two real agents in common host setups: low-MTU links, additional addresses, and a shared LAN."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """An agent starts on a full or read-only disk, keeps its containers connected, and refuses only what it cannot save."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """Hosts with an earlier release are upgraded one by one, and lose no packet, connection, DNS record or recording."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

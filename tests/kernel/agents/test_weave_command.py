@@ -1,7 +1,5 @@
 """End-to-end tests of the `weave` command, with real agents in network namespaces."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Tests compatibility with Weave Net's commands, options and HTTP API against a real agent."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

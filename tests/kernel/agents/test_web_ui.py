@@ -1,7 +1,5 @@
 """Tests a real agent's web UI in a real browser: the view of two hosts, live updates, past states, and outages."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

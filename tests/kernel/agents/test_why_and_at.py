@@ -1,7 +1,5 @@
 """Tests `weave why` and `weave at` with three real agents: an uninvolved host explains the history of an address."""
 
-from __future__ import annotations
-
 import json
 import os
 import sqlite3

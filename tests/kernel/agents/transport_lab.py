@@ -1,7 +1,5 @@
 """Test networks of real agents, with helpers to block and capture packets and to read the selected transport."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

@@ -1,7 +1,5 @@
 """Runs Debian's ufw on a test host, without installing it."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sends bulk TCP between containers, and sets the offloads of the devices on its path."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Opens direct and translated connections from one source port to one server, for the tests of `bpf/port_clash.h`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

@@ -1,7 +1,5 @@
 """The datapath's eBPF maps and a minimal program, for tests that send no packets."""
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Collection, Iterator

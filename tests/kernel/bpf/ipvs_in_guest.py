@@ -3,8 +3,6 @@
 It runs in a guest kernel, and writes which endpoints responded to DIRECTORY/seen.json, which the test checks.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

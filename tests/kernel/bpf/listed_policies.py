@@ -1,7 +1,5 @@
 """A few network policies for `PolicyWorld`, each with its verdicts, which do not come from the compiler."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

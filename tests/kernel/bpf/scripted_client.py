@@ -4,8 +4,6 @@ The containers have no IP addresses, so their kernels never answer. A "translate
 which the programs cannot tell from DNAT.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

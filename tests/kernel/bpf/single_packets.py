@@ -1,7 +1,5 @@
 """Runs the eBPF programs on single crafted packets, without interfaces."""
 
-from __future__ import annotations
-
 import ctypes
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Makes the maps of connections so small that a test can fill them many times."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Tests that a program on a tc hook is replaced only if it differs."""
 
-from __future__ import annotations
-
 from datapath.bpf import tc_filters
 from datapath.bpf.attach import attach_program
 from datapath.bpf.tc_filters import INGRESS

@@ -1,7 +1,5 @@
 """Checks that the eBPF object file in the repository was built from the current source, and is easy to verify."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests TCP packets that a receiving NIC has coalesced (GRO), with devices that check what a veth pair would ignore."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

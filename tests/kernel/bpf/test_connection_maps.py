@@ -1,7 +1,5 @@
 """Tests with single packets and small maps which TCP connections are protected from eviction, and which are counted."""
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import Iterator

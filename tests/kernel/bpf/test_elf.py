@@ -1,7 +1,5 @@
 """Tests the parser of the eBPF object file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the eBPF and VXLAN datapath on the running kernel by sending real frames."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -1,7 +1,5 @@
 """Checks with single packets that IPv6 extension headers change no verdict of a policy."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

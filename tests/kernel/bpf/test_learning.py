@@ -3,8 +3,6 @@
 All neighbour entries are permanent, so no broadcast corrects either table.
 """
 
-from __future__ import annotations
-
 import itertools
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that the map of reserved MAC addresses follows the desired state, also across a restart."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests network policy enforcement in the kernel with real packets between containers, hosts and external machines."""
 
-from __future__ import annotations
-
 import functools
 import select
 import socket

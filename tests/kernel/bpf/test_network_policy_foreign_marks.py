@@ -1,7 +1,5 @@
 """Tests coexistence with Cilium and Calico, which use the same packet mark bits: weavenet ignores their marks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

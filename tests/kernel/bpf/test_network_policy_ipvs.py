@@ -1,7 +1,5 @@
 """Tests network policies and source port clashes with IPVS services, by running `ipvs_in_guest.py`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

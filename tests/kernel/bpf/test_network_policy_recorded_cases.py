@@ -4,8 +4,6 @@
 packets.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 import time

@@ -1,7 +1,5 @@
 """Tests that an egress policy holds for what the host's conntrack calls a reply, and behind a forwarding container."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

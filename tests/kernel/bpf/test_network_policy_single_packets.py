@@ -1,7 +1,5 @@
 """Runs the eBPF policy programs on single crafted packets, without interfaces, to cover rare edge cases."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

@@ -3,8 +3,6 @@
 What the current policy allows must arrive, what it denies must not, and no bystander may receive unicast.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Checks that the simulator's packet model forwards and drops frames exactly as the real kernel does."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that machines on a plain port of the bridge, or behind a linked bridge, get the same NAT as containers."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests that what is written to the policy maps is read back from the kernel unchanged."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the rules of `bpf/port_clash.h` packet by packet, including those that need time to pass or a full table."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Tests how the agent maintains the eBPF maps, in a real kernel."""
 
-from __future__ import annotations
-
 import struct
 from contextlib import closing
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Tests the programs on a container's veth pairs to Docker's bridges, and how the driver maintains them."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import socket

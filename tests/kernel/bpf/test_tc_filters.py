@@ -1,7 +1,5 @@
 """Tests that our programs on a tc hook are told apart from those of other software and other agents."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

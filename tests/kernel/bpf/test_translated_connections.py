@@ -3,8 +3,6 @@
 Replies must reach the client, and the server container must see the client's address.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Tests which VXLAN packets the eBPF programs handle directly, and which must go through the VXLAN device."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """VXLAN uses few source ports, so connections between containers cannot fill the host's conntrack table."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from contextlib import nullcontext

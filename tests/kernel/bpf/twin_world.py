@@ -4,8 +4,6 @@ Every change is applied to both, and every frame is sent through both. The resul
 receiver got, the drops and their reasons, and the learned MAC addresses.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

@@ -1,7 +1,5 @@
 """Counts the instructions that the kernel's verifier processes to accept each eBPF program."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

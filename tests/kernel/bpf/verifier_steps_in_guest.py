@@ -3,8 +3,6 @@
 It writes the kernel's release and the counts to DIRECTORY/seen.json, which the calling test checks.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -1,7 +1,5 @@
 """A lab of two hosts without agents, and helpers that run the checks of `weave doctor` on its host A."""
 
-from __future__ import annotations
-
 import os
 
 from adapters.agent.wiring.host import diagnose_host

@@ -1,7 +1,5 @@
 """A host with an export, a client and a container in namespaces of their own, and real packets between them."""
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import socket

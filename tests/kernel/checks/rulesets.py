@@ -4,8 +4,6 @@ The client is 192.0.2.2 or 2001:db8::2 on `eth0`. The export forwards port 8080 
 Each ruleset also closes an unrelated port, in the chains to which the doctor's commands would add their rules.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from pathlib import Path

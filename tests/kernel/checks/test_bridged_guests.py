@@ -1,7 +1,5 @@
 """Tests the warning about guests on a bridge against a real firewall: its remedy restores the LAN, and ends it."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Tests which addresses and routes CNI's CHECK misses in a network namespace. It needs no agent."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

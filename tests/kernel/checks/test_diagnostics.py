@@ -1,7 +1,5 @@
 """Tests the checks of devices, routes, the MTU and IP forwarding on a misconfigured host."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

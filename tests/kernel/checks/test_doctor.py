@@ -1,7 +1,5 @@
 """Tests `weave doctor` on real hosts: it reports each misconfiguration, and counts the checks that pass."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

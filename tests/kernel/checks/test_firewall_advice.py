@@ -1,7 +1,5 @@
 """Follows the firewall advice of `weave doctor`, and checks with real packets that it opens only what it names."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import socket

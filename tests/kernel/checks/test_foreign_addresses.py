@@ -1,7 +1,5 @@
 """Tests that `weave doctor` reports a network manager's addresses and routes on internal devices, and nothing else."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 

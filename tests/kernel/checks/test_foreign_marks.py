@@ -1,7 +1,5 @@
 """Tests that `weave doctor` reports the rules that overwrite the whole packet mark, and no others."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """Compares the answers of `weave doctor` about each ruleset of `rulesets.py` with what happens to real packets."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the probes for kernel features on the running kernel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that `weave doctor` finds the routing rules that divert traffic for containers, and that its advice works."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.checks.policy_routing import routing_findings

@@ -1,7 +1,5 @@
 """Tests the probe for cleared marks on this kernel. `tests/compatibility/test_kernel_5_10.py` has the older ones."""
 
-from __future__ import annotations
-
 import errno
 import os
 from types import SimpleNamespace

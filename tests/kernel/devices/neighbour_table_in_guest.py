@@ -1,7 +1,5 @@
 """The guest side of `test_neighbour_table.py`: it runs in a guest kernel, whose neighbour cache limits may change."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the agent ignores, and never removes, IP addresses that a container adds to its own interface."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the records on a host end never keep the host's programs from listing its interfaces."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Tests the creation of the bridge and the VXLAN device, also when something is in their way."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from dataclasses import replace

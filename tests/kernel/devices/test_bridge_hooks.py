@@ -1,7 +1,5 @@
 """Tests that unicast for a known container reaches no other one on a bridge that has forgotten its address."""
 
-from __future__ import annotations
-
 import shlex
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests the veth pair with which `weave attach-bridge` connects two bridges."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.checks.diagnostics import attached_bridge_findings

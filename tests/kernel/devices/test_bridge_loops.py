@@ -1,7 +1,5 @@
 """Tests that one of two links to the same LAN is blocked, and takes over when the other one fails."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the bridge's restrictions are imposed and lifted, and that an administrator's settings survive them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that frames have complete checksums once the offload is off, as Weave Net's capture needs."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

@@ -1,7 +1,5 @@
 """Tests the namespaces to which no interface can be attached."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

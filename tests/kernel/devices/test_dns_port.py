@@ -1,7 +1,5 @@
 """Tests the veth pair to the DNS server's network namespace, also across a restart of the agent."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing
 

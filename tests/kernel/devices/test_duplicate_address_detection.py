@@ -1,7 +1,5 @@
 """Tests that real agents do not allocate addresses that unmanaged devices already use, on the bridge or elsewhere."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import os

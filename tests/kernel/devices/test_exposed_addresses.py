@@ -1,7 +1,5 @@
 """Tests that the addresses of `weave expose` are told apart from those of an administrator."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the DNS server learns of changes to the host's addresses."""
 
-from __future__ import annotations
-
 import select
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the IPv6 settings of interfaces, also of those that cannot have IPv6."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests veth pairs whose container end Docker moves into a namespace: they are still tracked, repaired and removed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

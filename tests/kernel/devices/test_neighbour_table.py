@@ -1,7 +1,5 @@
 """Tests the neighbour cache limits in a guest kernel, because they apply to the whole machine."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The agent's announcements must say what the container's own kernel would say."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Callable, Iterator

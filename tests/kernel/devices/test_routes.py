@@ -1,7 +1,5 @@
 """Tests how the agent reads the host's routes to find the underlay MTU and overlaps with the overlay's IP range."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests the TAP device of the userspace transport, and the VXLAN probes that use it before hosts have short IDs."""
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

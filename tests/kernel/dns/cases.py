@@ -1,7 +1,5 @@
 """The table of `test_same_as_glibc.py`: how the name servers behave, and what clients look up meanwhile."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from tests.kernel.dns.scripted_server import Script

@@ -3,8 +3,6 @@
 setsid --wait unshare --net --mount python -m tests.kernel.dns.lookups CASE PATH DIRECTORY
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A name server on port 53 that loses, delays, refuses or truncates as its script says."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

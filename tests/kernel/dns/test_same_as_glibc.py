@@ -1,7 +1,5 @@
 """What glibc resolves with the host's name servers, it also resolves through our DNS server and through a relay."""
 
-from __future__ import annotations
-
 import json
 import platform
 import subprocess

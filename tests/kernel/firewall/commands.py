@@ -1,7 +1,5 @@
 """Runs the commands that prepare and inspect a firewall."""
 
-from __future__ import annotations
-
 from tests.kernel.datapath_world import Namespace
 
 

@@ -1,7 +1,5 @@
 """Tests which bridges the table `weave-agent-ports` keeps away from the agent's ports."""
 
-from __future__ import annotations
-
 from core.kernel.anti_spoofing import AgentPortFirewall
 from datapath.firewall import agent_ports, nftables
 from datapath.firewall.agent_ports import ContainerBridges

@@ -1,7 +1,5 @@
 """Writes each of our tables beside a set of nft 1.1.2 or later, on which older versions crash."""
 
-from __future__ import annotations
-
 import re
 import signal
 import threading

@@ -1,7 +1,5 @@
 """Tests that bridged packets get an ACCEPT rule only on hosts whose iptables would drop them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the deletion of entries from a large conntrack table."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

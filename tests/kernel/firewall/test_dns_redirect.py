@@ -1,7 +1,5 @@
 """Tests that queries to port 53 reach the DNS server on its own port, beside a server on the wildcard address."""
 
-from __future__ import annotations
-
 import select
 import socket
 

@@ -1,7 +1,5 @@
 """The nftables table of a DNS relay, also as on kernels without table owners, and with userns-remap."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

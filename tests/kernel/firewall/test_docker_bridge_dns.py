@@ -1,7 +1,5 @@
 """Tests the rules that admit DNS queries from Docker's bridge on a host whose INPUT chain drops by default."""
 
-from __future__ import annotations
-
 import socket
 
 from datapath.firewall import docker_bridge_dns

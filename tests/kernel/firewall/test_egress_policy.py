@@ -1,7 +1,5 @@
 """Tests the routing rule and the nftables table that enforce egress policy."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 

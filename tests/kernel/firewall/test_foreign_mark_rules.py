@@ -1,7 +1,5 @@
 """Tests that other programs' rules on packet marks work as they would without weavenet."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

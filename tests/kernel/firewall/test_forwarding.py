@@ -1,7 +1,5 @@
 """Tests when the table `weave-forwarding` exists. `tests/kernel/agents/test_scan_from_outside.py` sends the packets."""
 
-from __future__ import annotations
-
 import subprocess
 from dataclasses import replace
 

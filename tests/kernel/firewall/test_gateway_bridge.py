@@ -1,7 +1,5 @@
 """Tests which source address others see of a container's socket that is bound to its address on our network."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """Tests with real packets which sources on the overlay reach a host, its published ports and its LAN."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests where our ACCEPT rules go in a chain that has an administrator's rules."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.firewall import iptables_accept

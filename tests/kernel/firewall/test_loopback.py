@@ -1,7 +1,5 @@
 """Tests the sysctl that lets loopback clients reach containers. `test_services.py` sends packets through the rules."""
 
-from __future__ import annotations
-
 import subprocess
 
 from datapath.firewall import loopback

@@ -1,7 +1,5 @@
 """Tests the rules of an exposed host for Docker's bridge and in iptables."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.nat_objects import NatRules

@@ -1,7 +1,5 @@
 """Tests TCP segments that conntrack considers invalid, on a host that has an overlay address (`weave expose`)."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Iterator

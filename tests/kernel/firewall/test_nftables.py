@@ -1,7 +1,5 @@
 """Tests that a failed write of an nftables table raises an alarm."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the cache of the nftables ruleset: it is reread only after a change, and is never stale."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Tests that whole nftables tables are found and deleted without the `nft` command."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.firewall.nftables_netlink import FAMILIES, delete_table, has_table

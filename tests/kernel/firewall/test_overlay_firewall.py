@@ -1,7 +1,5 @@
 """Tests the overlay firewall, which drops unencrypted VXLAN when a password is set, on the running kernel."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

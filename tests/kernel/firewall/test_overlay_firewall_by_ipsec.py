@@ -1,7 +1,5 @@
 """Tests the IPsec policies that block unencrypted VXLAN on kernels that lack the necessary nftables support."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator
 from typing import Any

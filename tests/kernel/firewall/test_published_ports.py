@@ -1,7 +1,5 @@
 """Tests writing and reading back the nftables table of published ports. `tests/runtimes` sends traffic through it."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests that the rules against strangers and local users leave other traffic alone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 

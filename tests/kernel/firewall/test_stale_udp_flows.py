@@ -1,7 +1,5 @@
 """Tests that the UDP flows to a changed listener are deleted in the background, even after a failure."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests the rules that keep a mesh VPN off other hosts' overlay addresses."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

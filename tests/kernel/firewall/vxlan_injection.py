@@ -1,7 +1,5 @@
 """Injects unencrypted VXLAN packets, and checks whether the overlay firewall lets them through."""
 
-from __future__ import annotations
-
 import socket
 
 from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer

@@ -5,8 +5,6 @@ overlay firewall (User-Mode Linux has no IPv4 tables), the firewall is stubbed o
 plaintext.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

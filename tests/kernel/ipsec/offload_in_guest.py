@@ -7,8 +7,6 @@ because the kernel coalesces decrypted packets in a queue of their own (`gro_cel
 The script writes its observations to DIRECTORY/seen.json, which `test_esp_offload.py` checks.
 """
 
-from __future__ import annotations
-
 import array
 import fcntl
 import itertools

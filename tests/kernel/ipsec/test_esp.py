@@ -3,8 +3,6 @@
 The guest boots once for all tests in this file.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

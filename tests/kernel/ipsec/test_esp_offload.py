@@ -1,7 +1,5 @@
 """Tests that unencrypted VXLAN is still dropped with `esp4_offload`, by checking `offload_in_guest.py`'s results."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

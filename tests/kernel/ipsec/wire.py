@@ -1,7 +1,5 @@
 """Captures frames on a link with AF_PACKET, and injects frames that bypass the sender's firewall and IPsec policies."""
 
-from __future__ import annotations
-
 import socket
 import struct
 import threading

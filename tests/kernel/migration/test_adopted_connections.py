@@ -1,7 +1,5 @@
 """Tests which of conntrack's connections are copied to the eBPF map when a node leaves Weave Net."""
 
-from __future__ import annotations
-
 import os
 import socket
 

@@ -1,7 +1,5 @@
 """Tests that the migration gateway on a Kubernetes node reaches other nodes, with the address of its own."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests how the veth pair of a running pod is found, held and marked when its node leaves Weave Net."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

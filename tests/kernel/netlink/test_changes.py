@@ -1,7 +1,5 @@
 """Changes made through pyroute2, checked with iproute2 in a network namespace of their own."""
 
-from __future__ import annotations
-
 import re
 import socket
 import subprocess

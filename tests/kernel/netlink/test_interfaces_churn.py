@@ -1,7 +1,5 @@
 """Tests hosts with heavy interface churn: the agent finds all its own interfaces, and rereads only what changed."""
 
-from __future__ import annotations
-
 import subprocess
 import threading
 import time

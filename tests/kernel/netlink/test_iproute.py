@@ -1,7 +1,5 @@
 """Tests how pyroute2 requests fail, time out, and stay in their network namespace."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import gc

@@ -1,7 +1,5 @@
 """Tables whose size other programs control are filtered before they are parsed."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from collections.abc import Iterator

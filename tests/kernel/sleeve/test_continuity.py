@@ -3,8 +3,6 @@
 With a password, the sleeve carries all traffic on kernels without ESP. On kernels with ESP, the test disables VXLAN.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Tests that the userspace forwarding process (sleeve) outlives its agent, and is replaced without losing a frame."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -9,8 +9,6 @@ from the peer's spoofed address, and no forgeries that use captured secrets. Dat
 of 44, as on a NIC with GRO.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import re

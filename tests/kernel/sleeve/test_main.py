@@ -1,7 +1,5 @@
 """Tests the command line, the limits and the priority with which the sleeve process starts."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

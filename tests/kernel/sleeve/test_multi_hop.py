@@ -1,7 +1,5 @@
 """Tests multi-hop forwarding over any mix of VXLAN and the sleeve (the userspace transport), which is stubbed here."""
 
-from __future__ import annotations
-
 import json
 import random
 import socket

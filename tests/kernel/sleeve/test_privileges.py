@@ -1,7 +1,5 @@
 """Tests that the sleeve process works without root privileges."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

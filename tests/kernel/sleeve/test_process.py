@@ -1,7 +1,5 @@
 """Tests how the agent controls a real sleeve process: path reports, restarts and the removal of tunnels."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -1,7 +1,5 @@
 """Tests that the sleeve replies from the address that was dialled, such as a server's floating IP address."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests that the userspace transport (sleeve) falls back to TCP while UDP is blocked, and returns to UDP afterwards."""
 
-from __future__ import annotations
-
 import random
 import re
 import socket

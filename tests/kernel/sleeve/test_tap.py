@@ -1,7 +1,5 @@
 """Tests how the sleeve opens its TAP device. `tests/kernel/devices/test_tap.py` has the device's owner and programs."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

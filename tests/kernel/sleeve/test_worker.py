@@ -1,7 +1,5 @@
 """Tests that two sleeve workers with real TAP devices carry frames of all sizes, and drop invalid input."""
 
-from __future__ import annotations
-
 import random
 import socket
 import time

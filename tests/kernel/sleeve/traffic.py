@@ -1,7 +1,5 @@
 """Sends pings and bulk transfers between hosts that run the userspace forwarding process (sleeve)."""
 
-from __future__ import annotations
-
 import hashlib
 import random
 import re

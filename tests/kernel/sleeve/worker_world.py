@@ -4,8 +4,6 @@ Two small eBPF programs replace the datapath. They only push and pop the tags, s
 offloads, sends and receives through the TAP device.
 """
 
-from __future__ import annotations
-
 import platform
 import select
 import shutil

@@ -1,7 +1,5 @@
 """A stand-in for Weave Net's add-on: its image, its DaemonSet, and the rules that weave-npc would write."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -11,8 +11,6 @@ possible. `docs/reference/limits.md` lists the faults and the main limits, and r
 `observation.Sighting` has no source port, because NAT may choose any.
 """
 
-from __future__ import annotations
-
 from tests.plain_switch.accepted import artefacts, faults, limits, policy_limits
 from tests.plain_switch.accepted.disruptions import has_outlived_twin
 from tests.plain_switch.accepted.flooding_limits import OVERHEARD, Copy

@@ -1,7 +1,5 @@
 """What the test does to weavenet's hosts and containers to make them comparable, although no operator would."""
 
-from __future__ import annotations
-
 from tests.plain_switch.layout import LAN_BRIDGE
 from tests.plain_switch.namespace import Namespace
 from tests.plain_switch.stage import Stage

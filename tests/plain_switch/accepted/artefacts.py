@@ -1,7 +1,5 @@
 """Steps that the twin itself gets wrong, or cannot judge. They are no differences of weavenet."""
 
-from __future__ import annotations
-
 from tests.plain_switch.layout import ENDS, EXPOSED, FLOATING, OUTSIDE, PLACES, ROUTER, Via
 from tests.plain_switch.situation import Situation
 from tests.plain_switch.steps import (

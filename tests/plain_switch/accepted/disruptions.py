@@ -7,8 +7,6 @@ A disruption never excuses a packet that a policy or subnet isolation forbids. W
 therefore corrects the twin's tables and repeats the step there. If the twin still loses the packet, it is a leak.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, MAIN, Port

@@ -1,7 +1,5 @@
 """The known faults of weavenet, which `limits.md` lists. A fix replaces its rule with a stored story."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """The documented cases in which a bystander overhears more unicast frames than on a plain switch."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from tests.plain_switch.layout import CONTAINERS, ENDS, FLOATING, FORWARDERS, ROUTER, Link, Via, bystander_of

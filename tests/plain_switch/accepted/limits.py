@@ -38,8 +38,6 @@ A guest that migrates is affected as follows:
   its older connections are not resolved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from operator import attrgetter

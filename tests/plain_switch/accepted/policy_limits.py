@@ -1,7 +1,5 @@
 """The documented limits of policies, which concern connections that are older than the policy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.plain_switch.layout import CONTAINERS, ENDS, INNER_CONTAINERS, OUTSIDE, Port, Via

@@ -1,7 +1,5 @@
 """The applications: for each kind of traffic, a function that sends it and reports what was seen."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

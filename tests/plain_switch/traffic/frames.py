@@ -1,7 +1,5 @@
 """Raw frames: those of a story, and the announcements of an address that has moved."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

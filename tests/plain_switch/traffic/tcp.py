@@ -1,7 +1,5 @@
 """TCP connections that a story keeps between steps."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

@@ -1,7 +1,5 @@
 """UDP and ping. A datagram consists of the step's token, one byte for its role, and a known payload."""
 
-from __future__ import annotations
-
 import errno
 import select
 import socket

@@ -1,7 +1,5 @@
 """Tests that the chaos test chooses only commands that Docker accepts."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.chaos.containers import Container

@@ -1,7 +1,5 @@
 """A test host with a container and two services, which can be fed arbitrary replicated records from peers."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Sequence

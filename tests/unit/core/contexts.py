@@ -1,7 +1,5 @@
 """Builds a `Context` with chosen facts, for tests of a single component or view."""
 
-from __future__ import annotations
-
 import random
 
 from core.context import Context, FixedNetwork

@@ -1,7 +1,5 @@
 """A test harness for the agent's state machine (`Replica`), with a fake kernel that applies operations immediately."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """A test harness for one host with a fake kernel and one neighbour, whose path probe results the test supplies."""
 
-from __future__ import annotations
-
 from core.config import Config
 from core.effects import Effect
 from core.events import LinkUp, PathDown, PathUp

@@ -1,7 +1,5 @@
 """A test harness for the agent's state machine (`Replica`): a test feeds it events and checks the resulting effects."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """Runs commands on a replica."""
 
-from __future__ import annotations
-
 from core.effects import Answer
 from core.events import (
     CommandReceived,

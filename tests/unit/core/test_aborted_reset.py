@@ -1,7 +1,5 @@
 """Tests that a host keeps working after a reset that was aborted in its last step."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the settings that are derived from a host's configuration."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.types import subnet_of

@@ -1,7 +1,5 @@
 """Tests the state that components share: the room in the host's stream, responses, and which streams are stored."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Ok, Refusal
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put

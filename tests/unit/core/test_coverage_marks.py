@@ -1,7 +1,5 @@
 """Checks that the list of coverage marks (rare code paths that the simulator counts) matches the source."""
 
-from __future__ import annotations
-
 import ast
 from collections import Counter
 from collections.abc import Iterator

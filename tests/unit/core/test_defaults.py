@@ -1,7 +1,5 @@
 """Checks that default values are defined in `core/defaults/` and nowhere else."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the state machine handles every input that is declared. A missing handler would end the agent."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from core.events import Command, Event

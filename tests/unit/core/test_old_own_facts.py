@@ -1,7 +1,5 @@
 """Tests how the first start converts the journal of an earlier release. `tests/stored_data` has real journals."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.context import Context

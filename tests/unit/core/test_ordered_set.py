@@ -1,7 +1,5 @@
 """Tests `OrderedSet`."""
 
-from __future__ import annotations
-
 import copy
 import pickle
 

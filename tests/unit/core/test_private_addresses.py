@@ -1,7 +1,5 @@
 """Tests which addresses count as private."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.private_addresses import LAN_PREFIXES_MAX, is_private, is_private_subnet, lan_prefixes, private_networks

@@ -1,7 +1,5 @@
 """Tests the agent's state machine (`Replica`): which effects wait for a disk commit, and disk failure handling."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Ok, Persist, Refusal
 from core.events import (
     Allocate,

@@ -1,7 +1,5 @@
 """Tests that input from peers cannot make a host exceed the size limit of its own replicated log."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.causes import reason_of

@@ -1,7 +1,5 @@
 """Tests that the CIDR parser accepts and rejects the same input as Python's `ipaddress`."""
 
-from __future__ import annotations
-
 import ipaddress
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Tests parsing of `HOST:PORT` addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.types import HostPort, host_port_of

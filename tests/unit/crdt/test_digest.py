@@ -1,7 +1,5 @@
 """Tests the summary by which two hosts find the streams in which their stores differ."""
 
-from __future__ import annotations
-
 from crdt.digest import BUCKET_COUNT, Digest, bucket_of
 from crdt.fact import Origin
 

@@ -1,7 +1,5 @@
 """Tests the size limits of a fact, and its contribution to the fingerprint of a stream."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

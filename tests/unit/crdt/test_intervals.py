@@ -1,7 +1,5 @@
 """Tests the boundaries of the interval map. `tests/laws/test_crdt_laws.py` compares it with a model."""
 
-from __future__ import annotations
-
 from crdt.intervals import IntervalMap
 
 

@@ -1,7 +1,5 @@
 """Tests ranked, overlapping ranges. `tests/laws/test_ring_laws.py` has their laws."""
 
-from __future__ import annotations
-
 from crdt.layers import Layer, Layers
 
 LOWER, UPPER = Layer((0, 1, "ann"), (), "lower"), Layer((0, 2, "bob"), (), "upper")

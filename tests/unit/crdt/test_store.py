@@ -1,7 +1,5 @@
 """Tests the replicated store, with one example for each possible outcome of a merge (CRDT join)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from crdt.fact import Change, Origin

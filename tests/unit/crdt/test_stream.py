@@ -1,7 +1,5 @@
 """Tests the stream of one writer: its tombstones, its limits, and which deltas are well-formed."""
 
-from __future__ import annotations
-
 import pytest
 
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, Delta, Fact, LimitExceeded, Origin, StreamHead

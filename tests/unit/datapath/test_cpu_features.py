@@ -1,7 +1,5 @@
 """Tests the detection of AES instructions on x86-64 and arm64."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

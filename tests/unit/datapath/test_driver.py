@@ -1,7 +1,5 @@
 """Checks that the kernel driver defines operations for every kind of kernel object."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from core.kernel.objects import KernelObject

@@ -1,7 +1,5 @@
 """Tests that an error from the kernel or an external tool fails only one operation, and never escapes the driver."""
 
-from __future__ import annotations
-
 import errno
 import json
 import struct

@@ -1,7 +1,5 @@
 """Checks that the firewall rules and the eBPF programs agree on the bits of the packet mark."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

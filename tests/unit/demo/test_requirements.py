@@ -1,7 +1,5 @@
 """Tests that the demos and the system tests refuse an unsuitable machine before they install anything."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that `make demo-sim` tells what the simulated hosts really do, with no more than `setup.sh sim` installs."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Checks that the Weave Net compatibility tables in `docs/reference/parity.md` match the commands and options."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks the figures and the table in the header of `core/facts/priorities.py` against its code."""
 
-from __future__ import annotations
-
 from core.facts import priorities
 from crdt.fact import STREAM_SIZE_MAX
 

@@ -1,7 +1,5 @@
 """Checks that the generated reference documentation is up to date."""
 
-from __future__ import annotations
-
 import importlib.util
 from pathlib import Path
 from types import ModuleType

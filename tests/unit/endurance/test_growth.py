@@ -1,7 +1,5 @@
 """Tests which growth fails an endurance run, on made-up samples."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import accumulate
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """Tests the output and exit status of `make mutants`."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.mutants import __main__ as command

@@ -1,7 +1,5 @@
 """Checks that every mutant in the mutation-testing lists still applies to the source and yields valid Python."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

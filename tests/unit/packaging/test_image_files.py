@@ -1,7 +1,5 @@
 """Checks that the agent's image has every file that `pip install` installs, except the simulator and documentation."""
 
-from __future__ import annotations
-
 import pytest
 import rootfs
 from architectures import AMD64, ARCHITECTURES, ARM64, Architecture

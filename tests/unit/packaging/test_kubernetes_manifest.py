@@ -1,7 +1,5 @@
 """Checks the Kubernetes manifest of the repository, and the one that a release publishes."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that the SBOM is reproducible and names Debian's source packages, which vulnerability scanners match on."""
 
-from __future__ import annotations
-
 import json
 import uuid
 

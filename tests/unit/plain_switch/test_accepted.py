@@ -1,7 +1,5 @@
 """The accepted differences of the twin test excuse what they name, and not its neighbours."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """The generator of the twin test is repeatable, reaches every dimension, and can leave each one out."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import pairwise
 

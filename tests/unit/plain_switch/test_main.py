@@ -1,7 +1,5 @@
 """Where `make twin` begins, and how it sums up a run."""
 
-from __future__ import annotations
-
 from tests.plain_switch.__main__ import FIRST_SEEDS, summary
 from tests.plain_switch.eras import STORIES_PER_ERA, era_of
 from tests.plain_switch.steps import Setup

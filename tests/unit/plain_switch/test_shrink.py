@@ -1,7 +1,5 @@
 """The twin test's shrinker keeps what a difference needs, and nothing else."""
 
-from __future__ import annotations
-
 from tests.plain_switch.shrink import shrink
 from tests.plain_switch.steps import AgeBridges, Datagram, Join, Ping, Policy, Story
 

@@ -1,7 +1,5 @@
 """Stories of the twin test survive being saved, and the stored ones can still be played."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

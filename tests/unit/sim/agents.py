@@ -1,7 +1,5 @@
 """Access to the state machines of simulated hosts."""
 
-from __future__ import annotations
-
 from core.replica import Replica
 from crdt.fact import Change, Delta, Origin
 from crdt.stream import Stream

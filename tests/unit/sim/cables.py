@@ -1,7 +1,5 @@
 """A test harness for the simulated network: passive hosts that record what arrives, with a virtual clock."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

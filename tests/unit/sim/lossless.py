@@ -1,7 +1,5 @@
 """A simulation harness that checks after every kernel change that containers on neighbouring hosts can communicate."""
 
-from __future__ import annotations
-
 from core.kernel.objects import Op, OpResult
 from core.replica import Replica
 from sim.actions import Attach, HostIndex

@@ -1,7 +1,5 @@
 """Small simulations that several tests share. Each runs only once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import cache

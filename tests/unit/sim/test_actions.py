@@ -1,7 +1,5 @@
 """Tests the captions of simulator actions, and the one-sentence summary of a scenario."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the `weave sim` command: its output, error messages and exit statuses."""
 
-from __future__ import annotations
-
 import functools
 import json
 import os

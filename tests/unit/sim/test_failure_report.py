@@ -1,7 +1,5 @@
 """Tests what leads from a failed run to its cause: the last faults in its report, and a short file."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests that the scenarios that are drawn from seeds are valid."""
 
-from __future__ import annotations
-
 import random
 from itertools import combinations
 

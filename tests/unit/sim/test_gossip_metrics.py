@@ -1,7 +1,5 @@
 """Tests the counters of `GossipMetrics`."""
 
-from __future__ import annotations
-
 from core.events import Received
 from core.facts.causes import reason_of
 from core.facts.keys import address_key

@@ -1,7 +1,5 @@
 """Tests the static mesh topology and the convergence check of the large-network simulation."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

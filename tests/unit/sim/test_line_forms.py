@@ -1,7 +1,5 @@
 """Tests that the forms of lines reject impossible patterns, and accept what hosts really show."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

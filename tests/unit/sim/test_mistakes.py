@@ -1,7 +1,5 @@
 """Tests that a mistake in a scenario raises an error that names its place and the valid values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the summary report of a simulation run."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from unittest.mock import patch

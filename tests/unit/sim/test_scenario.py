@@ -1,7 +1,5 @@
 """Tests the host configurations that a scenario describes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from core.config import SeedMode

@@ -1,7 +1,5 @@
 """Tests writing and parsing simulator scenario files, including errors that give the location of a mistake."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that shrinking reduces a failing scenario to its essential steps, preserves the violation, and terminates."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

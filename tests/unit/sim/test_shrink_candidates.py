@@ -1,7 +1,5 @@
 """Tests that the candidates for shrinking a scenario are valid, with no references to removed hosts or containers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

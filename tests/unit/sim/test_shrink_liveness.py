@@ -1,7 +1,5 @@
 """Tests that a failure of liveness is shrunk with a short deadline, and confirmed with the real one."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the simulator skips actions that are inapplicable or outside the guarantees that it checks."""
 
-from __future__ import annotations
-
 from sim.actions import Attach, Detach, Kill, ResetHost, Start, Wipe
 from sim.faults.injection import end_faults
 from tests.unit.sim.watched import ONE, THREE, A, B, C, SimulatedNetwork

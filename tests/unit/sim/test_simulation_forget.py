@@ -1,7 +1,5 @@
 """Tests that after `weave forget`, a restart separates hosts immediately, unless other targets still connect them."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import ForgetTarget, HostIndex, Kill, Start

@@ -1,7 +1,5 @@
 """Tests that the link with the lowest MTU sets the MTU of a whole simulated network, while its host is present."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

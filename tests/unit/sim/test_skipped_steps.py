@@ -1,7 +1,5 @@
 """Tests the reasons that a report gives for skipped steps."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim import actions as do

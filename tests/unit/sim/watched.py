@@ -1,7 +1,5 @@
 """A simulation harness that records the events that each host receives, and the effects that it produces."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Sequence
 from typing import TypeVar

@@ -6,8 +6,6 @@ Net and let the agent start. The agent then finds the pods' interfaces in the ke
 unblocks them, removes what Weave Net has left behind, and reports the node as migrated.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

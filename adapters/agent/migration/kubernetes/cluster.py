@@ -7,8 +7,6 @@ phases.
 A node that cannot be migrated returns to `pending`, with the reason in an annotation.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

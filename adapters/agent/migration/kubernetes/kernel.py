@@ -3,8 +3,6 @@
 `adapters.agent.wiring.migration` supplies the implementations from `datapath`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Protocol

@@ -5,8 +5,6 @@ This is part of the node's migration to weavenet. The agent's pod shares the nod
 Source: `prog/weave-kube/launch.sh` of Weave Net, and `setup_cni` in its script.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

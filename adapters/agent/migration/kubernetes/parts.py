@@ -6,8 +6,6 @@
   forwards traffic between migrated and unmigrated nodes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

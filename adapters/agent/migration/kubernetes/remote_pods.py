@@ -6,8 +6,6 @@ migration is finished, every agent therefore watches all pods in the API server,
 address as one of these pods, that container takes precedence.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 

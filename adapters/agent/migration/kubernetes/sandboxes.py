@@ -7,8 +7,6 @@ pod could get the labels, and thereby the policies, of its predecessor.
 Source: `cachedInfo` in libcni's `api.go`, which containerd, CRI-O and cri-dockerd use.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

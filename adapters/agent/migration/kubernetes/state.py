@@ -3,8 +3,6 @@
 The node saves it just before it stops Weave Net. Once it is saved, the migration is never rolled back.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from pathlib import Path

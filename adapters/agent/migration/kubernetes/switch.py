@@ -13,8 +13,6 @@ A failure or a crash before the state is saved returns the node to Weave Net. On
 rollback: each start of the agent repeats step 5 until the switch is complete.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

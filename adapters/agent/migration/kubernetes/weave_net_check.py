@@ -5,8 +5,6 @@ rolling update. An agent that started then would assign the addresses of running
 changes the node, and its unready pod stops the rolling update.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 

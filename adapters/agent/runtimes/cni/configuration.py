@@ -6,8 +6,6 @@ Static addresses can be requested in several places. In order of precedence, the
 Source: CONVENTIONS.md of containernetworking/cni; Weave Net's plugin/net/cni.go and plugin/ipam/cni.go.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

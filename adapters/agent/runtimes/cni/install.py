@@ -4,8 +4,6 @@ On a Kubernetes node the agent does this (`adapters/agent/kubernetes/node_plugin
 does. To uninstall, remove the configuration before the binary, so that no runtime tries to execute a missing plugin.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

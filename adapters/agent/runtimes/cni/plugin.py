@@ -6,8 +6,6 @@ prints what `CniPlugin.answer` returns. `Connector` does the attaching and detac
 Requests for the same interface are serialised. Source: CNI specification 1.1.0, section 3.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence

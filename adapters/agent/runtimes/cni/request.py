@@ -6,8 +6,6 @@ netavark the variables are `COMMAND` and `NETNS`.
 Source: CNI specification 1.1.0, section 2.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Mapping

@@ -4,8 +4,6 @@ The versions differ mainly in how they list addresses: under `ip4` and `ip6` up 
 and without the `version` field since 1.0.0. Source: SPEC.md of each release of containernetworking/cni.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

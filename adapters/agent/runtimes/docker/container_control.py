@@ -1,7 +1,5 @@
 """Stops and starts containers for `core.compose.start_guard`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from adapters.shared.docker.client import Docker, DockerError

@@ -1,7 +1,5 @@
 """Runs the agent's watchers of Docker and of placed projects, and serves the plugin's report of a start."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass

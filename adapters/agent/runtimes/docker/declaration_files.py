@@ -3,8 +3,6 @@
 Docker's group may write to the directory, so no link is followed, and a bad file costs only its own project.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

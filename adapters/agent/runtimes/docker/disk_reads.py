@@ -3,8 +3,6 @@
 Every read has a daemon thread of its own. The agent would wait for a thread of asyncio's pool when it exits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -4,8 +4,6 @@ The guard follows the kernel. Docker is asked only for the name of the bridge, a
 ports claim, so a daemon that hangs delays no other port.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterator

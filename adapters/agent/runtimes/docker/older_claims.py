@@ -1,7 +1,5 @@
 """Reads the storage of services from a host's file that 0.16.0 or older has written, whose first line lacks it."""
 
-from __future__ import annotations
-
 from core.containers.description import ClaimedService, Declaration
 
 FILE_SIZE_MAX = 256 * 1024

@@ -1,7 +1,5 @@
 """Describes a claimed path, and the data that a container mounts. Each function can block on a disk."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

@@ -1,7 +1,5 @@
 """Serves what the Docker plugin needs to know to release leftovers, and to retry refused restarts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from aiohttp import web

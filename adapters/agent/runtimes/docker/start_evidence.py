@@ -1,7 +1,5 @@
 """Gathers what `core.compose.start_rule` needs to know about a container of a placed project, as it starts or stops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import replace

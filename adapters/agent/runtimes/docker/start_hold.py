@@ -8,8 +8,6 @@ There is no saved state. If an earlier agent has left a hold, all covered contai
 described them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

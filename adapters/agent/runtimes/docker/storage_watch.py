@@ -5,8 +5,6 @@ that a volume is gone before its event does, and a deliberate deletion would loo
 container starts or stops, and is polled only while it lacks its files.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Collection, Iterable

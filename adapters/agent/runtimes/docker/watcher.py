@@ -5,8 +5,6 @@ container is starting, and Docker does not let it be inspected meanwhile, so the
 description comes from Docker's files. Source: Docker 20.10 and 28.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

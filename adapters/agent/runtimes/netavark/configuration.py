@@ -8,8 +8,6 @@ of each subnet as its gateway by default, so gateways in requests are meaningles
 src/network/types.rs of netavark.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any

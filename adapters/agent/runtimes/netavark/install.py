@@ -4,8 +4,6 @@ Both go into directories that Podman searches by default. The network file is wh
 `podman network create --driver weave-net weave` would write.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -7,8 +7,6 @@ attaching and detaching, as for CNI.
 Podman holds a lock on all its networks during an invocation. Source: plugin-API.md of netavark.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Iterable

@@ -6,8 +6,6 @@ they are read from the SQLite database of the Podman process that called the plu
 libpod/container_internal_common.go, and libpod/sqlite_state_internal.go.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 import json

@@ -4,8 +4,6 @@ Netavark publishes ports only for its own networks, so `PublishedPorts` does it 
 table outlives the agent, and a new agent reads the ports back from it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Protocol

@@ -4,8 +4,6 @@ Every volume and path comes from the target's own Compose files. The offer only 
 archive belongs to.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The checks of the placement that both hosts of a transfer make. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Compares the offered services with what the target would run. It performs no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import PurePath
 

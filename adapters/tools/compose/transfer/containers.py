@@ -1,7 +1,5 @@
 """Inspects and changes containers for a transfer. Every error is a `Failure`."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

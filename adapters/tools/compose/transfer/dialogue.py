@@ -18,8 +18,6 @@ The rules, which hold after every step and so also after a power failure:
 * It lifts the exclusion only once its copy is gone, and not after it has lost contact with the source.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum

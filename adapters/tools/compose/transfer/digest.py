@@ -4,8 +4,6 @@ It covers names, types, owners, modes, links, extended attributes and contents. 
 faithful copies: the encoding of the archive, timestamps, the labels of security modules, and placeholders.
 """
 
-from __future__ import annotations
-
 import hashlib
 import tarfile
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Storage is mounted at `/v/data`, and archived as `data`, so that its own owner a
 reads gets a read-only mount.
 """
 
-from __future__ import annotations
-
 import os
 import tarfile
 from collections.abc import Generator, Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Executes the steps of a transfer on one host. `dialogue.py` decides their order, and what follows a failure."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

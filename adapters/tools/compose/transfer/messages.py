@@ -5,8 +5,6 @@ Any change to them, to their order or to the digests needs a new `VERSION`. Both
 announce them (`channel.py`).
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Decides what the source sends, or why it refuses. It changes nothing, and sees storage only through a `Reader`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 

@@ -8,8 +8,6 @@
 A read-only mount that has files on the target stays as it is, because hosts may differ there on purpose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Reports the progress of a transfer on standard error."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import Iterable, Iterator

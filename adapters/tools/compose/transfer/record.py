@@ -4,8 +4,6 @@ Between the two hosts' switches, each one's placement names the other. Only this
 current data, also after Compose has removed the stopped containers. A version may only add fields with defaults.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """What the commands on both hosts of a transfer do alike: meet, lock the host, survey it, and run the dialogue."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

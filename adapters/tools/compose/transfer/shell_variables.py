@@ -4,8 +4,6 @@ Compose also reads variables for `.env`, `env_file`, `include`, secrets and entr
 own is complete. A variable therefore counts as used if the project changes without it.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Starts the receiving command on the target, with the user's own `ssh` and its configuration."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

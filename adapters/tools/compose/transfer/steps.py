@@ -1,7 +1,5 @@
 """The steps of a transfer, besides those of an ordinary run. `executor.py` executes them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Decides how the source stops the services that move, and finds those that were killed. It performs no I/O."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Iterable, Iterator
 

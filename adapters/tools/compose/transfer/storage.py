@@ -1,7 +1,5 @@
 """Describes the storage of a transfer, and has the checks that both hosts apply to it. It performs no I/O."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ That needs neither sudo nor a registry. Docker's archive API is no alternative: 
 and unreadable files. Scripts are constants, and get all names as arguments. The caller holds the host's lock.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """What an ordinary run of `weave compose-up` does about an interrupted move from this host."""
 
-from __future__ import annotations
-
 from adapters.shared.command_line import warn
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.situation import RUNNING, Situation

@@ -1,7 +1,5 @@
 """The running containers of a deployment, under identities that are the same in every deployment of its files."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import socket

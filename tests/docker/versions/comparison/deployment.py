@@ -8,8 +8,6 @@ stand-in image, so any published file will do. These extensions are optional:
 - `x-local` of a network: it remains a bridge of Docker's, so its services must have the same `x-host`.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

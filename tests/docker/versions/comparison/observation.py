@@ -4,8 +4,6 @@ Results name containers instead of addresses, so those of two deployments can be
 this process opens in the containers' network namespaces, because a `docker exec` for each would take minutes.
 """
 
-from __future__ import annotations
-
 import errno
 import ipaddress
 import itertools

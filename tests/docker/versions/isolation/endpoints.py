@@ -1,7 +1,5 @@
 """The senders and receivers of probes, with the interfaces that their kernels report."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

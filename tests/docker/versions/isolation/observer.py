@@ -4,8 +4,6 @@ The sockets belong to this process, which opens them in the endpoints' namespace
 probe if it can capture it. A host or the outside has received it if its firewall has passed it to a raw IP socket.
 """
 
-from __future__ import annotations
-
 import errno
 import selectors
 import socket

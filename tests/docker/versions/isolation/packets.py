@@ -1,7 +1,5 @@
 """Builds the packets of probes, and finds a probe's mark in what a socket has received."""
 
-from __future__ import annotations
-
 import socket
 import struct
 

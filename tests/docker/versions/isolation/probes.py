@@ -4,8 +4,6 @@ Addresses and interfaces differ between plain Docker and weavenet, so probes are
 method is tried with every address and next hop that exists.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@
 All of it consists of namespaces that the test creates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

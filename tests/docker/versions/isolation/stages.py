@@ -1,7 +1,5 @@
 """Deploys the projects on plain Docker and on weavenet, and changes the latter as an operator would."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor

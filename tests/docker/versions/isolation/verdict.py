@@ -7,8 +7,6 @@ paths that must be open have been seen, and every method has reached somebody. I
 leak counts in whichever round it appears.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A second project with two replicas behind the proxy of a third, and containers in overlapping subnets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import permutations, product
 

@@ -1,7 +1,5 @@
 """Generates files of policies. All files use the same names, so that applying one replaces the previous one."""
 
-from __future__ import annotations
-
 from itertools import product
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that the sleeve reads the packet counters of the eBPF programs on its TAP device."""
 
-from __future__ import annotations
-
 import os
 import struct
 

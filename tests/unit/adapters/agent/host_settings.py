@@ -1,7 +1,5 @@
 """The settings of an agent that uses neither this host's directories nor its Docker daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.shared.options.settings import Settings, parse

@@ -1,7 +1,5 @@
 """Runs the agent's event loop with a scripted replica and a fake kernel driver."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """Runs the background work of one component, and counts the timers that it sets."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator

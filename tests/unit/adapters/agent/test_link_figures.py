@@ -1,7 +1,5 @@
 """Tests when the figures of the links are read, reused and discarded."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests the agent's event loop: it handles one event at a time, runs side effects in order, and exits on a bug."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import random

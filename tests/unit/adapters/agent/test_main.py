@@ -1,7 +1,5 @@
 """Tests how an agent that cannot start informs the command that has launched it."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

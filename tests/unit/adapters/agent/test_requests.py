@@ -1,7 +1,5 @@
 """Tests how requests to the state machine are matched with their replies."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests that the status combines the state machine with the agent's other components."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

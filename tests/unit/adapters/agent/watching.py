@@ -1,7 +1,5 @@
 """Collects the events that a part of the agent reports, and waits for them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import TypeVar

@@ -1,7 +1,5 @@
 """A host for commands that run in the test's process: its directories, and HTTP servers for the agent and Docker."""
 
-from __future__ import annotations
-
 import json
 import socketserver
 import threading

@@ -1,7 +1,5 @@
 """A replacement for `os.execve`, which would end the test process."""
 
-from __future__ import annotations
-
 
 class ExecCalled(Exception):
     """Raised instead of an exec; carries the arguments that follow the interpreter's path."""

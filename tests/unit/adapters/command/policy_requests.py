@@ -1,5 +1,3 @@
 """The type of the fixture `requests`: the method, path and form of each request of `weave policy`."""
 
-from __future__ import annotations
-
 Requests = list[tuple[str, str, list[tuple[str, str]]]]

@@ -1,7 +1,5 @@
 """Runs the real `weave` command, in a pipe or at a terminal, against the HTTP server of one host of a small network."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests how arguments are parsed, and that every usage error says what was wrong."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

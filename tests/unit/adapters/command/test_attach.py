@@ -1,7 +1,5 @@
 """Tests the argument parsing of `weave attach`, and its check for addresses that overlap the host's routes."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the commands that inspect and connect bridges."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command.bridge import type_of

@@ -1,7 +1,5 @@
 """Tests the `weave` CLI without an agent: usage, error messages, output streams and exit statuses."""
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests that commands import no slow modules that they do not need."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

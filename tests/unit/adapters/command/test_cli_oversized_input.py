@@ -1,7 +1,5 @@
 """Tests that oversized input is refused with a message of our own, and that files from Windows are read correctly."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ Never record that file again. JSON may gain fields, `weave status` and `weave se
 be reworded (`docs/reference/stability.md`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

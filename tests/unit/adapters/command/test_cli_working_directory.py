@@ -1,7 +1,5 @@
 """Tests that weavenet's processes never import Python modules from the current working directory."""
 
-from __future__ import annotations
-
 import os
 import select
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests how commands resolve the container that an argument names."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

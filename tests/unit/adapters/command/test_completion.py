@@ -1,7 +1,5 @@
 """Tests shell tab completion for the `weave` command."""
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 

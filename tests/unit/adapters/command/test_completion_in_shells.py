@@ -1,7 +1,5 @@
 """Presses Tab in real shells on a terminal, and checks which arguments the completed line passes to `weave`."""
 
-from __future__ import annotations
-
 import json
 import os
 import pty

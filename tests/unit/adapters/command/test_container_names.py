@@ -1,7 +1,5 @@
 """Tests that output for people shows container names instead of IDs."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import common

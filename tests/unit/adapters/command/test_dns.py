@@ -1,7 +1,5 @@
 """Tests `weave dns-lookup --wait`, and what `dns-add` and `dns-remove` send to the agent."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

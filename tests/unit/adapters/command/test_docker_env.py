@@ -1,7 +1,5 @@
 """Tests the settings that `weave env` and `weave config` print for a Docker client."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import docker_env

@@ -1,7 +1,5 @@
 """Tests how commands locate the Docker daemon, and how they handle its responses."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor

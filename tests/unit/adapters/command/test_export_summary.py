@@ -1,7 +1,5 @@
 """Tests what `weave service export` prints at a terminal."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import export_summary

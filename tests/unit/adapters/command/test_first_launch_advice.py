@@ -1,7 +1,5 @@
 """Tests that no advice on a host that was never launched starts a network without a password."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the overview, the help and the usage that are built from the help texts."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the hints that a command prints when it had no effect."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

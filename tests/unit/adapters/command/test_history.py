@@ -1,7 +1,5 @@
 """Tests what `weave why` prints at a terminal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests how the list of hosts is fetched by a user who may not read all of it."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import host_list

@@ -1,7 +1,5 @@
 """Tests which addresses `weave ipam gc` releases, and which it keeps."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests what `weave stop` and `weave reset` do about the containers and networks that depend on the Docker plugin."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """`weave reset` must not remove the devices of a running Weave Net router, which have the same names as ours."""
 
-from __future__ import annotations
-
 import os
 import socket
 from collections.abc import Iterator

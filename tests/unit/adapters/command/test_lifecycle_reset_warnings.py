@@ -1,7 +1,5 @@
 """Tests that `weave reset` warns about its consequences only once the host has left."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which hosts and containers `weave ls` selects, and that names from other hosts cannot forge its output."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the tables that `weave ls` prints at a terminal."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

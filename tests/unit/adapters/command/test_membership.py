@@ -1,7 +1,5 @@
 """Tests the arguments of `weave lock`, `unlock` and `revoke`."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import membership

@@ -1,7 +1,5 @@
 """Tests the requests that `weave connect`, `forget` and `rmpeer` send."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import peers

@@ -1,7 +1,5 @@
 """Tests the requests that `weave policy` and `weave why CONTAINER CONTAINER:PORT` send."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """`weave policy drops` prints the latest drops, or those that concern one name."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command import policy

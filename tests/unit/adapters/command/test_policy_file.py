@@ -1,7 +1,5 @@
 """Tests how `weave policy apply` reads a file, and which mistakes in it are refused."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the progress messages that explain why attaching a container is delayed."""
 
-from __future__ import annotations
-
 import threading
 from typing import Any
 

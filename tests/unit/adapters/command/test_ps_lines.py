@@ -1,7 +1,5 @@
 """Tests the output format of `weave ps`, which scripts parse."""
 
-from __future__ import annotations
-
 from adapters.command.ps_lines import ps_lines, with_containers
 
 ID = "0123456789abcdef" * 4

@@ -1,7 +1,5 @@
 """Tests that `weave reset` opens no published port unasked."""
 
-from __future__ import annotations
-
 import json
 import os
 

@@ -1,7 +1,5 @@
 """Tests the argument parsing and the output of `weave service`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

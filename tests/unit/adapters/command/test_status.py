@@ -1,7 +1,5 @@
 """Tests the output of the read-only commands."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests command output for a thousand hosts: a terminal gets a summary, and scripts get every line."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

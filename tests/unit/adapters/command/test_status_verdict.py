@@ -1,7 +1,5 @@
 """Tests the verdict and the problems that `weave status` prints at a terminal."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the table of commands names real handlers, and describes every option."""
 
-from __future__ import annotations
-
 import argparse
 import ast
 import pkgutil

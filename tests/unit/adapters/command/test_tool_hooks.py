@@ -1,7 +1,5 @@
 """Tests what the commands of the network do on behalf of Compose."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A host with something of every kind to lose: the agent's HTTP server and state machine, with a fake kernel."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Tests the contract of every command that changes something: status 0 means done, and a refusal changes nothing."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

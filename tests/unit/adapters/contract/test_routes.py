@@ -1,7 +1,5 @@
 """Tests that every route that changes something refuses a bad request with a reason, and then changes nothing."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

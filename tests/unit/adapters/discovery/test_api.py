@@ -1,7 +1,5 @@
 """Tests the responses and events of the discovery socket."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that the discovery socket keeps serving others while a client is slow or faulty."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable

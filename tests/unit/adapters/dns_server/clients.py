@@ -1,7 +1,5 @@
 """Fills a DNS table, and queries it as different clients."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from dnslib import DNSRecord

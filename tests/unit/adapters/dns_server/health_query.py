@@ -1,7 +1,5 @@
 """A query that the server of the fixture `server` must answer, whatever else it receives."""
 
-from __future__ import annotations
-
 from dnslib import DNSRecord
 
 from tests.unit.adapters.dns_server.server import Server

@@ -1,7 +1,5 @@
 """A client, a clock and records for testing the parts of the DNS server without its process."""
 
-from __future__ import annotations
-
 from dnslib import RCODE, DNSRecord
 
 from adapters.dns_server.answers import Table

@@ -1,7 +1,5 @@
 """Runs the real DNS server process on loopback, with records supplied by the test instead of an agent."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

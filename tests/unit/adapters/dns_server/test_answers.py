@@ -1,7 +1,5 @@
 """Tests the responses that the DNS server builds from its record table, by parsing them with dnslib."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

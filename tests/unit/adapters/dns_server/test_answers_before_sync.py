@@ -1,7 +1,5 @@
 """Tests that the DNS server returns no NXDOMAIN until its agent has synced, and that error responses follow EDNS."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 

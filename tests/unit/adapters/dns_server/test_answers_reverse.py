@@ -1,7 +1,5 @@
 """Reverse lookups return the first name of an address, while names are added and removed."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Tests which DNS queries may share a response."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.dns_server.equal_queries import key_of

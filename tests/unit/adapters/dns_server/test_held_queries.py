@@ -1,7 +1,5 @@
 """Tests how long, and how many, queries are held while records are missing."""
 
-from __future__ import annotations
-
 from adapters.dns_server.held_queries import HELD_MAX, HOLD_MS, HeldQueries
 from adapters.dns_server.upstream import Client
 from tests.unit.adapters.dns_server.in_process import Clock, FakeClient, question, result_of

@@ -1,7 +1,5 @@
 """Tests that the real DNS server process keeps answering other clients while it receives malformed queries."""
 
-from __future__ import annotations
-
 import random
 import socket
 

@@ -1,7 +1,5 @@
 """Tests that a DNS server process reads its sockets only while it serves, because another process may share them."""
 
-from __future__ import annotations
-
 import select
 import socket
 

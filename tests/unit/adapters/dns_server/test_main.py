@@ -1,7 +1,5 @@
 """Tests the settings of the DNS server's process."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests that the indexes of the members stay correct when names change."""
 
-from __future__ import annotations
-
 from adapters.dns_server.members import Members
 from core.dns.answer_types import LOCAL, Member, Membership
 from core.dns.queriers import packed_address

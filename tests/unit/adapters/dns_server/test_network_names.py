@@ -1,7 +1,5 @@
 """Names on networks that span hosts by name resolve only for their members."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.dns_server.answers import Table

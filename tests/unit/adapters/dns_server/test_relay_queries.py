@@ -1,7 +1,5 @@
 """Tests the queries at a container's relay that must not get a quick negative response."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Tests when the sockets of a container's DNS relay are closed, and what becomes of its queries."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

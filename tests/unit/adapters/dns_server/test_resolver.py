@@ -1,7 +1,5 @@
 """Tests which queries are answered, refused or held, depending on whether the client has other DNS servers."""
 
-from __future__ import annotations
-
 import select
 from collections.abc import Iterator
 

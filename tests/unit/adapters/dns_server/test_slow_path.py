@@ -1,7 +1,5 @@
 """Tests the well-formed queries that the fast path leaves. `test_hostile_queries.py` has the malformed ones."""
 
-from __future__ import annotations
-
 import pytest
 from dnslib import RR, DNSRecord
 

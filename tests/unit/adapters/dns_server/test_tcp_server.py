@@ -1,7 +1,5 @@
 """Tests that no TCP client of the real DNS server process can block the others."""
 
-from __future__ import annotations
-
 import resource
 import socket
 from contextlib import ExitStack

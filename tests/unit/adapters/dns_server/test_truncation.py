@@ -1,7 +1,5 @@
 """Tests the truncation of DNS responses, by parsing the results with dnslib."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

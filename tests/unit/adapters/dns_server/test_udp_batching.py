@@ -1,7 +1,5 @@
 """Batches of UDP queries on loopback."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

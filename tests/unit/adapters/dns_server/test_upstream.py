@@ -1,7 +1,5 @@
 """Tests how the real DNS server process forwards external queries: upstream selection, validation and failures."""
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

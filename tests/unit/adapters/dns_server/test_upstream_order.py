@@ -1,7 +1,5 @@
 """Tests the order and timing of queries to upstream DNS servers, with servers on loopback and a fake clock."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

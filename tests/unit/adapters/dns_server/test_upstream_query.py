@@ -1,7 +1,5 @@
 """Tests that the DNS server converts IPv6 link-local addresses to socket addresses with a scope ID."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Forwarding over the one UDP socket that a relay has in its container."""
 
-from __future__ import annotations
-
 import select
 import socket
 from collections.abc import Iterator

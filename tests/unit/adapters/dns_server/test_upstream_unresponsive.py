@@ -1,7 +1,5 @@
 """Tests the order in which upstream servers are queried while some are unresponsive."""
 
-from __future__ import annotations
-
 from adapters.dns_server.upstream import SILENT_MS, UNRESPONSIVE_RETRY_MS, Silence
 
 FIRST, SECOND, THIRD = ((f"192.0.2.{number}", 53) for number in (1, 2, 3))

@@ -1,7 +1,5 @@
 """Tests the helpers for the DNS wire format at their limits."""
 
-from __future__ import annotations
-
 import pytest
 from dnslib import RCODE, DNSRecord
 

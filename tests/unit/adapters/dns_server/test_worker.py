@@ -1,7 +1,5 @@
 """Tests how the real DNS server process takes the records and relays of an agent."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import ExitStack
 from dataclasses import asdict, replace

@@ -1,7 +1,5 @@
 """Test helpers for the Docker plugin: a fake agent, and requests recorded from Docker."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping, Sequence

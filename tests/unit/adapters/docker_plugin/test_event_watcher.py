@@ -1,7 +1,5 @@
 """Tests that the Docker plugin reconciles DNS names and addresses with Docker's state, even after missed events."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from pathlib import Path

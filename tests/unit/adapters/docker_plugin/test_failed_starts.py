@@ -1,7 +1,5 @@
 """Tests which containers the plugin starts after Docker has failed to."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests when the plugin creates Docker's gateway bridge, and which open ports it reports."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the repair of the line that Docker 28 writes to a container's /etc/hosts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the alarm about networks on which Docker assigns the addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.docker_plugin.ipam_alarm import ipam_alarms

@@ -1,7 +1,5 @@
 """Tests the Docker IPAM driver: address pools, and allocating and releasing addresses through the agent."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import Any

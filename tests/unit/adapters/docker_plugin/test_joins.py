@@ -1,7 +1,5 @@
 """Tests how the Docker plugin identifies the container of a new endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

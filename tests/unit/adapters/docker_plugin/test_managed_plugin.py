@@ -1,7 +1,5 @@
 """Tests the managed Docker plugin's init process: `docker plugin set` settings, and restarts of its two children."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Tests which networks the driver `weavenet` refuses. `tests/docker/versions/test_named_networks.py` uses real ones."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Replays requests recorded from real Docker daemons against the plugin, and checks the responses and the cleanup."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

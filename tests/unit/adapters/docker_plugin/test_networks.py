@@ -1,7 +1,5 @@
 """Tests how the Docker plugin creates and removes the default network, and remembers the routes of containers."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

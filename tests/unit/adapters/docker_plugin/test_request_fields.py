@@ -1,7 +1,5 @@
 """Tests the validation of the fields in Docker's plugin requests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the Docker plugin's HTTP server: malformed requests, limits, and atomic replacement of its socket."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

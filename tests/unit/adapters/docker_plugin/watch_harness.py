@@ -1,7 +1,5 @@
 """The Docker plugin's event watcher and networks, between a fake Docker daemon and a fake agent."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

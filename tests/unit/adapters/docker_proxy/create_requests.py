@@ -1,7 +1,5 @@
 """Passes a request to create a container through the proxy's rewriting, with given launch options."""
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A fake Docker daemon and a fake agent for the proxy's attacher and event watcher."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options of the Docker API proxy that its tests share."""
 
-from __future__ import annotations
-
 from adapters.shared.options.docker_proxy import ProxyOptions
 
 OPTIONS = ProxyOptions(

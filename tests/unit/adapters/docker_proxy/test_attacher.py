@@ -1,7 +1,5 @@
 """Tests that the proxy attaches containers correctly even if Docker events are late, duplicated or missed."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests the proxy's TLS connections: certificate checks, and no data loss whichever side closes first."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

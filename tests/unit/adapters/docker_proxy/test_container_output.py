@@ -1,7 +1,5 @@
 """Tests the line that the proxy writes to a container's standard error, which the container controls."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

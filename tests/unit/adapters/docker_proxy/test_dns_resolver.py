@@ -1,7 +1,5 @@
 """Tests which containers get a DNS relay, and when their `resolv.conf` is rewritten."""
 
-from __future__ import annotations
-
 import hashlib
 from pathlib import Path
 

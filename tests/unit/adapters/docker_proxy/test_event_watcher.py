@@ -1,7 +1,5 @@
 """Tests that the proxy's event watcher coalesces events, retries, and catches up on those it has missed."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

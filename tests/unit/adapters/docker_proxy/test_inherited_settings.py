@@ -1,7 +1,5 @@
 """Tests how the proxy finds the settings that a container inherits from its image, even from incomplete metadata."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

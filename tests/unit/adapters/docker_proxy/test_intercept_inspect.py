@@ -1,7 +1,5 @@
 """Tests that `--rewrite-inspect` puts the overlay address in the `docker inspect` fields that each API version uses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that JSON objects are edited in place, and are read as Docker's decoder reads them."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit

@@ -1,7 +1,5 @@
 """Tests that the proxy relays bytes between a fake client and a fake daemon unchanged, promptly and both ways."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

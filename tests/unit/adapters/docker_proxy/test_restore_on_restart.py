@@ -1,7 +1,5 @@
 """Tests that a restarted container gets back the addresses of `weave attach`."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.docker_proxy.attacher import Attacher

@@ -1,7 +1,5 @@
 """Tests how the Docker API proxy rewrites the body of a container create request."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests how DNS names and hostnames are derived from a container's current Docker metadata."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests that the proxy tracks the static addresses of Docker's containers."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the proxy's changes to a container's settings and `resolv.conf` can be reverted."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

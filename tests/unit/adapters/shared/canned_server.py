@@ -1,7 +1,5 @@
 """An HTTP server on a Unix socket with fixed responses. It stands in for an agent, Docker or Weave Net's router."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import threading

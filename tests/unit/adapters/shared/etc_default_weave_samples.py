@@ -1,7 +1,5 @@
 """Sample contents of `/etc/default/weave`, for the parser and for a real systemd."""
 
-from __future__ import annotations
-
 from adapters.shared.join_token import encode
 
 TOKEN = encode("hunter2", "host1")

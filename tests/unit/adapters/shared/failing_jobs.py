@@ -1,7 +1,5 @@
 """Runs a test in an event loop that records the failures of jobs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """Tests that requests wait and retry while the agent is down, and fail with a clear error if it does not return."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

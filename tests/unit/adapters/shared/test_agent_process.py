@@ -1,7 +1,5 @@
 """Tests the PID file, the saved options, and how an agent is made to exit."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

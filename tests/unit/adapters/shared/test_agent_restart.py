@@ -1,7 +1,5 @@
 """Tests that commands wait for an agent that is starting, but not for one that has stopped or failed."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import threading

@@ -1,7 +1,5 @@
 """Tests that TOML with too many dotted parts is refused, however it is written, and that other dots do not count."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that periodic timers share their wake-ups."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

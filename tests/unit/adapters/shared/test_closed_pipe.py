@@ -1,7 +1,5 @@
 """Tests that a closed pipe neither interrupts a command nor hides its failure."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Tests the exit statuses, the messages and the umask that all commands share."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

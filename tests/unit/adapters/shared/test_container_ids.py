@@ -1,7 +1,5 @@
 """Tests the shortening of container IDs in messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.container_ids import with_short_ids

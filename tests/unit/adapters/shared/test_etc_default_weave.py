@@ -1,7 +1,5 @@
 """Tests the parser for `/etc/default/weave`. `tests/docker/test_saved_config.py` compares it with systemd's."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.etc_default_weave import Defaults

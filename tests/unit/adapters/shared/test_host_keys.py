@@ -1,7 +1,5 @@
 """Tests the files of the network lock."""
 
-from __future__ import annotations
-
 import json
 import stat
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests reading this host's sockets and interfaces."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

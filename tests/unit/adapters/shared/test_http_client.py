@@ -1,7 +1,5 @@
 """Tests the HTTP client that is used for the agent and the Docker daemon: request encoding and response parsing."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

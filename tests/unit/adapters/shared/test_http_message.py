@@ -1,7 +1,5 @@
 """Tests HTTP header and body parsing: ambiguous messages are rejected, and input may arrive in chunks of any size."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests reading user-supplied files of any size, and with invalid content."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

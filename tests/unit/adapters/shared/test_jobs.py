@@ -1,7 +1,5 @@
 """A job that fails is logged once, raises an alarm and is retried with backoff; the alarm clears on recovery."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """The watchers of Docker's and Kubernetes' events survive data that they do not expect, and lose no change."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 

@@ -1,7 +1,5 @@
 """Tests the edges of the token format. `tests/laws/test_identity_laws.py` has its laws."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

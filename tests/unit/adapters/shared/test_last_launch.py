@@ -1,7 +1,5 @@
 """Tests how later commands find the options and the data directory of the last launch."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which peers count as public, given this host's interfaces."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared import link_addresses

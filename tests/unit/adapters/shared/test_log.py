@@ -1,7 +1,5 @@
 """The log of the agent: the file is rotated, and repeated lines are counted."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

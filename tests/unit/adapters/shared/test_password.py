@@ -1,7 +1,5 @@
 """How the password gets from the command line into the agent."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

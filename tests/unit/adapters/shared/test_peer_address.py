@@ -1,7 +1,5 @@
 """Tests the parsing and the lookup of peer addresses."""
 
-from __future__ import annotations
-
 import socket
 import threading
 

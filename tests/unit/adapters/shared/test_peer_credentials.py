@@ -1,7 +1,5 @@
 """Tests identifying the process at the other end of a Unix socket."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A host keeps its peer name until it is reset, even if the identity of the machine changes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

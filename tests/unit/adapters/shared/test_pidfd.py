@@ -1,7 +1,5 @@
 """A process is signalled and awaited through its pidfd."""
 
-from __future__ import annotations
-
 import select
 import signal
 import subprocess

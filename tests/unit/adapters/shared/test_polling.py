@@ -1,7 +1,5 @@
 """Tests when the polling loop pauses and ends, with a clock that only its pauses advance."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the findings of `weave doctor` and `weave status` are printed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests reading `/proc/PID/stat` of real processes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the commands of a user who may not open the control socket."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

@@ -1,7 +1,5 @@
 """Tests the saved configuration files: permissions, corruption, and compatibility with earlier versions."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests how the output of `systemctl show` is interpreted. `tests/docker` uses a real systemd."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests what the upgrade check refuses, against the real routes of an agent and against fakes of old ones."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import threading

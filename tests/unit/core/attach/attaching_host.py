@@ -1,7 +1,5 @@
 """A replica with a fake kernel, to which tests attach containers."""
 
-from __future__ import annotations
-
 from core.effects import Answer, DumpKernel, Effect, Execute, Ok
 from core.events import (
     AttachRequested,

@@ -1,7 +1,5 @@
 """A replica with a fake kernel, for tests of `weave expose`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.attach.exposure import HOST_NETNS

@@ -1,7 +1,5 @@
 """Tests which host keeps an IP address that several hosts have assigned, in any order and across partitions."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

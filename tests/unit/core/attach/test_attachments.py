@@ -1,7 +1,5 @@
 """Tests attaching and detaching containers: the replicated state, the kernel operations, and when requests complete."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

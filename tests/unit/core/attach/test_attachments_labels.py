@@ -1,7 +1,5 @@
 """Tests that a container is never attached before its network policy labels are saved."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests veth pairs that Docker's libnetwork moves into a container: each is created once, and claims no address."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested, KernelDumped, Leave, PolicySet

@@ -1,7 +1,5 @@
 """Tests that the bridge loses the address and route of the old IP range when a host is relaunched with a new one."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import AttachRequested, DetachRequested, NodesListed

@@ -1,7 +1,5 @@
 """Tests `weave expose`: the replicated state, the kernel operations, and when requests complete."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.exposure import HOST_NETNS

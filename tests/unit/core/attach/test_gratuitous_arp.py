@@ -1,7 +1,5 @@
 """Tests when gratuitous ARP is sent for a container's new address."""
 
-from __future__ import annotations
-
 import random
 
 from core.attach.gratuitous_arp import ATTACHMENTS_MAX, BURST_MAX, BURST_MS, CACHED_MS, TIMER, GratuitousArp

@@ -1,7 +1,5 @@
 """Tests the routes and MTU in an attach request, and the reservation of the addresses of exited containers."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

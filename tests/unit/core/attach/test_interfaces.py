@@ -1,7 +1,5 @@
 """Tests which parts of a container interface may be in the kernel before its record is on disk."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Execute, Persist
 from core.events import (
     AttachRequested,

@@ -1,7 +1,5 @@
 """Tests that the kernel's table of reserved MAC addresses is reconciled separately from the host's routes."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Effect, Execute, LookAtKernel

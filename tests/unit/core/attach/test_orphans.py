@@ -1,7 +1,5 @@
 """Tests orphans (container interfaces that the agent has no record of): they are adopted, or removed with a reason."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

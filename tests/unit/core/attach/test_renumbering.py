@@ -1,7 +1,5 @@
 """Tests which duplicate addresses are not replaced. `tests/sim/test_reinstalled_founder.py` tests those that are."""
 
-from __future__ import annotations
-
 from sim.actions import AllocateAddresses, ClaimAddress, ConnectTo, Heal, Reinstall, Split, Start
 from sim.scenario import HostSpec
 from tests.unit.sim.agents import replica_of

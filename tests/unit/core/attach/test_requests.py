@@ -1,7 +1,5 @@
 """Tests which IP addresses are valid for a container interface, and the error messages for invalid ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.requests import check_limits, parse_addresses

@@ -1,7 +1,5 @@
 """Tests the `weave expose` addresses of a host that returns after it was removed and its addresses were taken over."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.exposure import HOST_NETNS

@@ -1,7 +1,5 @@
 """Tests tracking of the subnets in use, for subnet isolation, as hosts and containers come and go."""
 
-from __future__ import annotations
-
 import random
 
 from core.attach.subnet_isolation import SubnetIsolation

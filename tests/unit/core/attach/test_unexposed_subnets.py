@@ -1,7 +1,5 @@
 """Tests which sources a host confines to its services."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.exposure import HOST_NETNS

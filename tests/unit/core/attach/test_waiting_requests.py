@@ -1,7 +1,5 @@
 """Tests that concurrent requests for the same container interface are queued and run in order."""
 
-from __future__ import annotations
-
 from core.attach.exposure import HOST_NETNS
 from core.attach.waiting_requests import WAITING_MAX
 from core.effects import Answer, Refusal

@@ -1,7 +1,5 @@
 """Two connected agents' state machines, on which a test runs the containers of Compose projects."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests how a claim follows its storage, and which claims replace others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what a host publishes about the Compose projects that are placed on it."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import ProjectsDeclared

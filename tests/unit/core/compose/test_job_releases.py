@@ -1,7 +1,5 @@
 """Tests for which release a job counts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which containers an agent refuses, stops and starts again, and what it reports about them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests one example of each relation between another host's claim and a placement on the host `a`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

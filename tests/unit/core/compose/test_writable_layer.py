@@ -1,7 +1,5 @@
 """Tests which files of a container's writable layer count as data."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.compose.writable_layer import GROWTH_MAX_BYTES, PLACES_MAX, lasting_files, places_with_data

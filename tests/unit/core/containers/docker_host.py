@@ -1,7 +1,5 @@
 """One agent's state machine with a fake kernel, to which a test reports Docker containers."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

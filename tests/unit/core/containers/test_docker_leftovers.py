@@ -1,7 +1,5 @@
 """Tests which of the Docker plugin's interfaces and addresses are released."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from core.containers.docker_leftovers import YOUNG_S, DockerResources, Leftovers, find_leftovers

@@ -1,7 +1,5 @@
 """Tests the hold-down of a container whose health check flaps."""
 
-from __future__ import annotations
-
 from core.containers.description import READY, STOPPED, UNHEALTHY
 from core.containers.flap_damping import FORGET_MS, FREE_FAILURES, FlapDamping
 

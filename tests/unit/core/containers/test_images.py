@@ -1,7 +1,5 @@
 """Tests which names count as the same image."""
 
-from __future__ import annotations
-
 from core.containers.images import UNNAMED, image_digest
 
 

@@ -1,7 +1,5 @@
 """Tests the index of all hosts' Docker containers."""
 
-from __future__ import annotations
-
 from core.containers.index import all_containers, current_hosts
 from core.facts.index import FactIndex
 from core.facts.keys import container_key, inventory_key, peer_key

@@ -1,7 +1,5 @@
 """Tests which Docker containers a host publishes, and how lookups, `weave ls` and `weave why` use their state."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.description import STARTING, STOPPED, UNHEALTHY, Endpoint, Hostname

@@ -1,7 +1,5 @@
 """Tests containers that are removed, refused or beyond a limit."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers import registration, tracker

@@ -1,7 +1,5 @@
 """Tests the list of containers that is pushed to the discovery socket."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import ContainerGone

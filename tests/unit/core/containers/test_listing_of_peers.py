@@ -1,7 +1,5 @@
 """Tests when the discovery socket lists the containers of other hosts, and when a new agent replaces its list."""
 
-from __future__ import annotations
-
 from core.containers.listing import TIMER, Listing
 from core.effects import ListContainers
 from core.events import ListingRequested

@@ -1,7 +1,5 @@
 """Tests a container's aliases, group and reserved names. The tests of the Docker proxy cover its other names."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.docker.container import ONE_OFF, parse_container

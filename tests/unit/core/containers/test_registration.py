@@ -1,7 +1,5 @@
 """Tests the DNS names and policy labels of containers on the plugin's networks."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

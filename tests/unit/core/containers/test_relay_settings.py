@@ -1,7 +1,5 @@
 """Tests the settings of the DNS relays, above all the names that a relay leaves to Docker."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

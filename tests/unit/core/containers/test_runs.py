@@ -1,7 +1,5 @@
 """Tests how an agent tells finished jobs from stopped servers, and crash loops from single restarts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that labels are shared whole or not at all, and that the reason is reported."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.shared_labels import NO_ROOM, SHARED

@@ -1,7 +1,5 @@
 """Tests that a sidecar is unhealthy exactly while Docker has left it in a network namespace without its owner."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

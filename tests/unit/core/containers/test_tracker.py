@@ -1,7 +1,5 @@
 """Tests how the readiness of containers follows Docker's descriptions and signals."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the fixed addresses of the DNS server fit the route that containers get to them."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from core.defaults.dns import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_SUBNET

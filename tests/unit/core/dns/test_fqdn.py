@@ -1,7 +1,5 @@
 """Tests the validation and completion of domain names."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.fqdn import InvalidDnsName, absolute, problem_of

@@ -1,7 +1,5 @@
 """Tests which DNS zones an exposed host's resolver sends to our server."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.host_zones import ZONES_MAX, host_zones

@@ -1,7 +1,5 @@
 """Tests the index of a host's own DNS records."""
 
-from __future__ import annotations
-
 from core.defaults.ip_range import COPIED_RECORDS
 from core.dns.local_names import LocalNames
 from core.dns.records import Selection

@@ -1,7 +1,5 @@
 """Tests which names keep resolving while their host is unreachable."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.http.status_text import dns_text

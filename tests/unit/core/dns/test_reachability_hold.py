@@ -1,7 +1,5 @@
 """Tests that DNS records of other hosts are served while those hosts are reachable, and for a grace period after."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

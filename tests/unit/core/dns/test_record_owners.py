@@ -1,7 +1,5 @@
 """Tests which Compose projects reserve or depend on a DNS name."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.context import Context

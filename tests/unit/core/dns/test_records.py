@@ -1,7 +1,5 @@
 """Tests which DNS records a request to remove records selects."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.records import Record, Selection

@@ -1,7 +1,5 @@
 """Tests the host's own DNS records: validation, removal, and the updates that are sent to the DNS server."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer

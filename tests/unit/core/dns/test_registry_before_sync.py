@@ -1,7 +1,5 @@
 """Tests that the DNS server is informed whether the records that it receives are complete."""
 
-from __future__ import annotations
-
 from core.effects import ServeNames
 from core.events import DnsServerStarted, TimerFired
 from core.mesh.mesh import ALONE

@@ -1,7 +1,5 @@
 """Which addresses of a name a client receives."""
 
-from __future__ import annotations
-
 import pytest
 from dnslib import RCODE, DNSRecord
 

@@ -1,7 +1,5 @@
 """Tests that a removed DNS name does not reappear when a host that lost its disk recovers its records from peers."""
 
-from __future__ import annotations
-
 from core.dns.records import Selection
 from core.dns.withdrawn import SELECTIONS_MAX, Withdrawn
 from core.effects import Answer, Effect, Ok

@@ -1,7 +1,5 @@
 """Tests how changes in the replicated state update the cluster-wide DNS zone, and the cost of an update."""
 
-from __future__ import annotations
-
 import random
 
 from core.config import Config

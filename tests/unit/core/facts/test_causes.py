@@ -1,7 +1,5 @@
 """Tests the conversion between typed reasons, such as why an address was allocated, and their stored text form."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests the conversion of the fields of facts to and from MessagePack values."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

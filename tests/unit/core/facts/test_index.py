@@ -1,7 +1,5 @@
 """Tests that the index of replicated records (facts) depends only on their content, not on their order of arrival."""
 
-from __future__ import annotations
-
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import NOBODY, PeerRecord, RingClaim, gone, put

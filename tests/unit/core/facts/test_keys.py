@@ -1,7 +1,5 @@
 """Tests building and parsing the keys of replicated records. Parsers must accept any text, since peers can send any."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests each row of the table of membership states, and their precedence."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

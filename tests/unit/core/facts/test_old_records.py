@@ -1,7 +1,5 @@
 """Tests what the facts of a dead host with an earlier release still mean."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgpack

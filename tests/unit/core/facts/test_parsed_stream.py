@@ -1,7 +1,5 @@
 """Tests the parsed form of one host's facts, and the description of its changes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.parsed_stream import ParsedStream

@@ -1,7 +1,5 @@
 """Tests that messages name pods instead of container IDs."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.pod_names import with_pod_names

@@ -1,7 +1,5 @@
 """Tests how the publisher compares, evicts and retries facts, on a real stream without any component."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests the encoding of the purge list, and its size."""
 
-from __future__ import annotations
-
 import random
 import zlib
 

@@ -1,7 +1,5 @@
 """Tests which concurrent definitions of a service are a conflict."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the table of recovery methods is complete."""
 
-from __future__ import annotations
-
 from core.facts.recovery import RULES, Recovery
 from core.facts.types import KINDS
 

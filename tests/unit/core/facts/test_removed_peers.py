@@ -1,7 +1,5 @@
 """Tests when a peer counts as removed."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import retired_key

@@ -1,7 +1,5 @@
 """Tests that facts of other versions are parsed, and that malformed ones are not."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

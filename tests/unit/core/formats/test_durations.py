@@ -1,7 +1,5 @@
 """Tests the parser of durations, and that every option which takes one accepts the same spellings."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.http.time_parser import moment

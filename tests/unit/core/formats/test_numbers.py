@@ -1,7 +1,5 @@
 """Tests the parser for the whole numbers that users type."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.formats.numbers import whole_number

@@ -1,7 +1,5 @@
 """Tests the messages for the errors that real parsers raise."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

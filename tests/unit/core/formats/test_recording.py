@@ -1,7 +1,5 @@
 """Tests the file format of event recordings: a corrupt file is read up to the error, whose location is reported."""
 
-from __future__ import annotations
-
 import zlib
 
 import msgpack

@@ -1,7 +1,5 @@
 """Tests serialization of typed values: strict validation, compatibility between versions, and omission of secrets."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, fields
 from enum import Enum
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Checks that every class, field and enum value in the recordings of a release can still be read."""
 
-from __future__ import annotations
-
 from dataclasses import fields, is_dataclass, replace
 from enum import Enum
 from pathlib import Path

@@ -5,8 +5,6 @@ every message type and of every kind of fact, both as bytes and decoded. Samples
 go into `wire-unreleased.json`, which the next recording replaces.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Iterator

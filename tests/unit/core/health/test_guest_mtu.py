@@ -1,7 +1,5 @@
 """Tests the warning about a bridge whose MTU differs from the overlay's."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.guest_mtu import guest_mtu_finding

@@ -1,7 +1,5 @@
 """Tests how the round-trip time and the loss of a link are formatted."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.link_quality import LinkQuality, loss_text, round_trip_text

@@ -1,7 +1,5 @@
 """Tests the problem codes for the errors of a TCP socket."""
 
-from __future__ import annotations
-
 import errno
 
 import pytest

@@ -1,7 +1,5 @@
 """Small model clusters in known states, for IPAM tests."""
 
-from __future__ import annotations
-
 from core.events import Lookup
 from tests.laws.ipam_cluster import Cluster, Host
 

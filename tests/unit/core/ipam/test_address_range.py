@@ -1,7 +1,5 @@
 """Tests the cluster's IP allocation range, single-stack and dual-stack."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.ipam.address_range import Universe, amount, hosts_of, sizes_of, subnets_of, universe_of

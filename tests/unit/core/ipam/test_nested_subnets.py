@@ -1,7 +1,5 @@
 """Tests which subnets count as nested, and that allocations use up everything else before them."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import address_key, attachment_key

@@ -1,7 +1,5 @@
 """Tests how slots divide the subnet of a network."""
 
-from __future__ import annotations
-
 from core.ipam.slots import SLOTS_MAX, addresses_of_slot
 from core.types import Address, address_of, subnet_of
 

@@ -1,7 +1,5 @@
 """Tests what the IPAM status reports about a removed peer that has returned."""
 
-from __future__ import annotations
-
 from tests.laws.ipam_cluster import Host
 from tests.unit.core.ipam.removal.rmpeer import remove, three_hosts
 

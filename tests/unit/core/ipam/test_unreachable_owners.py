@@ -1,7 +1,5 @@
 """Tests a host while the owners of most addresses are unreachable."""
 
-from __future__ import annotations
-
 from tests.unit.core.ipam.clusters import committed_reply
 from tests.unit.core.ipam.removal.rmpeer import three_hosts
 

@@ -1,7 +1,5 @@
 """Tests how far each kind of host is kept off the overlay."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

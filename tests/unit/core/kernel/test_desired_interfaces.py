@@ -1,7 +1,5 @@
 """Tests the kernel objects that are derived from the record of a container's interface."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.defaults.dns import DNS_SERVER, DNS_SERVER_IPV6, DNS_SERVER_SUBNET

@@ -1,7 +1,5 @@
 """Tests the device names and MAC addresses that are derived for container interfaces."""
 
-from __future__ import annotations
-
 from core.kernel.ifnames_and_macs import host_ifname, inner_ifname, mac_of
 from tests.unit.core.playbook import HIGH, LOW, ME
 

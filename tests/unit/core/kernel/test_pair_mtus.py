@@ -1,7 +1,5 @@
 """Tests which ends of a veth pair follow the network's MTU."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.pair_mtus import PairMtus, following

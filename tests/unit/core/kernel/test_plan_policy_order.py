@@ -1,7 +1,5 @@
 """Tests that an interface does not come up without its network policy when a repair recreates its veth pair."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.kernel.objects import Bridge, ContainerAddress, ContainerLinkUp, ContainerVeth

@@ -1,7 +1,5 @@
 """Tests the reference lookup in the policy maps, which the eBPF programs must match."""
 
-from __future__ import annotations
-
 from core.kernel.policy_objects import ANY_CLASS, ANY_PROTOCOL, NO_SET, ClassId, PolicyRule, SetId, verdict
 from core.policy.model import TCP, UDP
 

@@ -1,7 +1,5 @@
 """Tests incremental kernel reconciliation: a change to one container does not reread or compare the others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the scopes of kernel dumps combine."""
 
-from __future__ import annotations
-
 from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
 
 

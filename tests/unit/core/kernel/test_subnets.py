@@ -1,7 +1,5 @@
 """Tests which subnets a container interface is a member of."""
 
-from __future__ import annotations
-
 from core.kernel.subnets import Membership, membership
 from tests.unit.core.playbook import config
 

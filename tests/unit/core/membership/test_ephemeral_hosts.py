@@ -1,7 +1,5 @@
 """Tests the lease and the timeout of ephemeral hosts. `tests/sim/test_ephemeral_hosts.py` tests whole networks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

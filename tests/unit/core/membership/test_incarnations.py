@@ -1,7 +1,5 @@
 """Tests that a host whose journal was rolled back continues as a new incarnation."""
 
-from __future__ import annotations
-
 from core.events import (
     Allocate,
 )

@@ -1,7 +1,5 @@
 """Tests which facts a host must copy from a departed peer before it purges that peer."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

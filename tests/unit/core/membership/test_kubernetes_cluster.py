@@ -1,7 +1,5 @@
 """Tests what a Kubernetes node remembers when it joins another cluster."""
 
-from __future__ import annotations
-
 from core.membership.kubernetes_cluster import ClusterMembership
 from core.types import PeerName
 from crdt.fact import Origin

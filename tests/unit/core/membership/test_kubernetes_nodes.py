@@ -1,7 +1,5 @@
 """Tests that a Kubernetes node connects to the other nodes, and takes over the addresses of deleted ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

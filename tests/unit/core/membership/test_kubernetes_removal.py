@@ -1,7 +1,5 @@
 """Tests which evidence counts as the removal of weavenet from a cluster."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.membership.kubernetes_removal import INSTALLED, ORPHAN, TOGETHER_S, deletes_pods, why_kept

@@ -1,7 +1,5 @@
 """Tests what a host republishes or reports when a peer's stream replaces the copy that it held."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the facts of a migration's gateway. `tests/sim/test_migration.py` tests whole networks."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Persist
 from core.events import CommandReceived, FinishMigration, SetRemainingHosts
 from core.membership.migration import progress

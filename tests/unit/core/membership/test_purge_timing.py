@@ -1,7 +1,5 @@
 """Tests when a host purges a departed peer, and which of its own records go with it."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.config import PURGE_MS

@@ -1,7 +1,5 @@
 """Tests which DNS records are copied between Weave Net and weavenet during a migration."""
 
-from __future__ import annotations
-
 from core.defaults import COPIED_RECORDS
 from core.dns.status import NameStatus
 from core.membership.migration import RETAIN_MS, DnsEntry, DnsRecord

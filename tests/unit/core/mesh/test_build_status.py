@@ -1,7 +1,5 @@
 """Tests the status of a host's connections."""
 
-from __future__ import annotations
-
 from core.events import DialFailed
 from tests.unit.core.mesh.connections.peers import PEER_ADDRESS
 from tests.unit.core.playbook import Playbook, config

@@ -1,7 +1,5 @@
 """Tests when a network is reported as nearly full or full. `tests/sim/test_capacity.py` tests who may join."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.capacity import full_alarms, nearly_full_warning

@@ -1,7 +1,5 @@
 """Tests which peers count as ephemeral."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import ephemeral_key

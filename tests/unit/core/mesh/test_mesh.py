@@ -1,7 +1,5 @@
 """Tests what waits for the initial sync, and which connections are restored after the loss of the journal."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Dial, Ok, Persist
 from core.events import (
     Allocate,

@@ -1,7 +1,5 @@
 """Tests which attachments keep a new named network out of their subnet."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import attachment_key

@@ -3,8 +3,6 @@
 It does not regain those that were removed, or assigned to another container.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

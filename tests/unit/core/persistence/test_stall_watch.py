@@ -1,7 +1,5 @@
 """Tests that a disk that stops responding is reported, and that what waits for it is bounded."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Effect, Ok, Persist, Refusal, SetTimer
 from core.events import Allocate, CommandReceived, Event, Persisted, PolicyExplain
 from core.facts.keys import peer_key

@@ -1,7 +1,5 @@
 """Looks up addresses in compiled policy tables."""
 
-from __future__ import annotations
-
 from core.kernel.policy_objects import ANY_CLASS, AddressClass, BlockClass, ClassId
 from core.policy.compiler import Tables
 from core.types import address_of, cidr_of

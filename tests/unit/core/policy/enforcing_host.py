@@ -1,7 +1,5 @@
 """A host that enforces network policies, and sample policies for it."""
 
-from __future__ import annotations
-
 import json
 
 from core.events import (

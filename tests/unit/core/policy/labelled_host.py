@@ -1,7 +1,5 @@
 """A host whose containers have policy identities (workloads)."""
 
-from __future__ import annotations
-
 from core.config import Config
 from core.effects import Answer, Ok, Refusal
 from core.events import CommandReceived, SetWorkload

@@ -1,7 +1,5 @@
 """A replica that enforces network policies, and a sample policy."""
 
-from __future__ import annotations
-
 import json
 
 from core.events import PolicySet, SetWorkload

@@ -1,7 +1,5 @@
 """Tests that selectors match this host's containers by their addresses on Docker's bridges."""
 
-from __future__ import annotations
-
 from core.containers.description import STOPPED, Endpoint
 from core.events import PolicySet, SetWorkload
 from core.kernel.policy_objects import ANY_CLASS, PolicyPort, verdict

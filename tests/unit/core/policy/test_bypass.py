@@ -1,7 +1,5 @@
 """Tests the reports about container interfaces that bypass network policies."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

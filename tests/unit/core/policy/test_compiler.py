@@ -1,7 +1,5 @@
 """Tests the kernel tables that are computed from network policies, labels and addresses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the cost of policies grows about linearly with their number, measured in function calls, not time."""
 
-from __future__ import annotations
-
 import cProfile
 import json
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Source: kubernetes.io/docs/concepts/services-networking/network-policies, and network-policy-api.sigs.k8s.io.
 """
 
-from __future__ import annotations
-
 import pytest
 import yaml
 

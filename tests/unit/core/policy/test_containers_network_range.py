@@ -1,7 +1,5 @@
 """Tests that policies cover the subnet that a named network has kept from an earlier `--network-range`."""
 
-from __future__ import annotations
-
 import json
 
 from core.facts.keys import attachment_key

@@ -1,7 +1,5 @@
 """Tests that policies match pods on nodes that still run Weave Net, which are known only from the API server."""
 
-from __future__ import annotations
-
 from core.events import PolicyExplain, RemotePod, RemotePodsListed
 from tests.unit.core.policy.policy_host import WEB_FROM_API, PolicyHost
 

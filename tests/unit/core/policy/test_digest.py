@@ -1,7 +1,5 @@
 """Tests the IDs of the entries of the policy maps."""
 
-from __future__ import annotations
-
 from core.policy.digest import Numbers
 
 COLLIDING = (39_506, 40_625)

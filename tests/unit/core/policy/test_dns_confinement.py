@@ -1,7 +1,5 @@
 """Tests which containers resolve no external names."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

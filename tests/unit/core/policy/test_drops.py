@@ -1,7 +1,5 @@
 """Tests the report of packets that network policy has dropped."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.events import (

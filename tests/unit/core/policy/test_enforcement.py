@@ -1,7 +1,5 @@
 """Tests network policy enforcement on one host: the kernel operations, their order, and the behaviour on failure."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which addresses the rules of a policy treat alike."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import (

@@ -1,7 +1,5 @@
 """Tests the explanation of whether a connection is allowed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.events import PolicyExplain

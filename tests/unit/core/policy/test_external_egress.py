@@ -1,7 +1,5 @@
 """Tests the firewall for traffic that leaves the overlay network."""
 
-from __future__ import annotations
-
 from core.events import (
     ContainerGone,
 )

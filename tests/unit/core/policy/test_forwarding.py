@@ -1,7 +1,5 @@
 """Tests which containers may forward packets for others."""
 
-from __future__ import annotations
-
 import json
 
 from tests.unit.core.policy.policy_host import WEB_FROM_API, PolicyHost

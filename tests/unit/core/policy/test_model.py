@@ -1,7 +1,5 @@
 """Tests the reference evaluation of network policies, and their selectors."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.policy.model import MATCH_ALL, Action, Decision, Policy, Requirement, Rule, Tier, Workloads, evaluate

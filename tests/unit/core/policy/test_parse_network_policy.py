@@ -1,7 +1,5 @@
 """Tests parsing of network policies from users, peers and API servers: any invalid input raises `PolicyError`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

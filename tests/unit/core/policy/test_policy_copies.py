@@ -1,7 +1,5 @@
 """Tests the size-limited copies of network policies that hosts replicate: an oversized policy fails closed."""
 
-from __future__ import annotations
-
 import json
 import random
 import zlib

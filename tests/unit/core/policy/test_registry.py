@@ -1,7 +1,5 @@
 """Tests which policies and namespace labels are in force, and how they are replicated."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

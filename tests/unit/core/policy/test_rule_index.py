@@ -1,7 +1,5 @@
 """Tests that the index returns only the rules that can match a class of addresses."""
 
-from __future__ import annotations
-
 from core.policy.digest import peer_digest
 from core.policy.model import MATCH_ALL, Action, Policy, Requirement, Rule, Selector, Tier, Workloads
 from core.policy.rule_index import RuleIndex

@@ -1,7 +1,5 @@
 """Tests the notes of `weave policy ls` on what a policy does not select."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.description import STOPPED, Declaration

@@ -1,7 +1,5 @@
 """Tests that a container's ingress set lists its published and exported UDP ports."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.description import Endpoint

@@ -1,7 +1,5 @@
 """Tests that a mistyped policy file is refused with the right spelling, and that other tools' output is accepted."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Tests the summary of the network policies in force."""
 
-from __future__ import annotations
-
 from core.types import Instant
 from tests.unit.core.policy.enforcing_host import CLOSED
 from tests.unit.core.policy.policy_host import WEB_FROM_API, PolicyHost

@@ -1,7 +1,5 @@
 """Tests that a mistake in a policy document is rejected with its location."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

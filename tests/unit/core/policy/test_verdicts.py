@@ -1,7 +1,5 @@
 """Tests the verdicts for the protocols and ports of one group of remote addresses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from core.kernel.policy_objects import verdict

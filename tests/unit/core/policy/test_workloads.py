@@ -1,7 +1,5 @@
 """Tests that a container's policy identity (namespace, name, labels) is published and removed with its attachment."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests key derivation: both ends get the same keys, each purpose has its own, and they are stable across releases."""
 
-from __future__ import annotations
-
 from core.protocol.key_derivation import (
     CONTROL,
     ESP,

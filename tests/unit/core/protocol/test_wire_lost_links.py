@@ -1,7 +1,5 @@
 """Tests the encoding of the lost links in a heartbeat."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests the policy commands that arrive before a host has caught up with its peers."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Ok, Refusal
 from core.events import CommandReceived, DialFailed, PolicySet, RequestCancelled
 from core.registers.waiting_commands import WAITING_MAX

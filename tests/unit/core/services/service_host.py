@@ -1,7 +1,5 @@
 """A host with a fake kernel and fake health checks, on which tests run service commands."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.effects import CheckEndpoints, Effect, EnsureReturnPaths

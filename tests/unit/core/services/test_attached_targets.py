@@ -1,7 +1,5 @@
 """Tests the explanation for a service whose target is on a named network."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.types import ServiceRecord

@@ -1,7 +1,5 @@
 """Tests the status of services and their endpoints."""
 
-from __future__ import annotations
-
 import random
 
 from core.events import (

@@ -1,7 +1,5 @@
 """Tests the notes about clients that a healthy service may fail."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import PolicyExplain, ServiceSet, UnderlayChanged

@@ -1,7 +1,5 @@
 """Tests how the command chooses between keeping the client's address and masquerading."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import replace
 

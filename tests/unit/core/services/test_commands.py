@@ -1,7 +1,5 @@
 """Tests which `weave service` commands are refused."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import (

@@ -1,7 +1,5 @@
 """Tests the status of a service that is bound to a host which has left."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import peer_key, service_key

@@ -1,7 +1,5 @@
 """Tests a host's address in a named network against its routes, its kernel and earlier versions."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgpack

@@ -1,7 +1,5 @@
 """Tests exports that are limited to one address of their hosts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgpack

@@ -1,7 +1,5 @@
 """Tests which endpoints a host checks and publishes."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.records import EXPORTED

@@ -1,7 +1,5 @@
 """Tests that the views of a service agree when its host, or the host of an endpoint, is lost."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

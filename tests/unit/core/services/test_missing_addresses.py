@@ -1,7 +1,5 @@
 """Tests the note about serving hosts without an address in an endpoint's subnet."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.exposure import HOST_NETNS

@@ -1,7 +1,5 @@
 """Tests the warnings about a service whose DNS name is also a container's."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import (

@@ -1,7 +1,5 @@
 """Tests exports that forward to an import of the exporting host itself, as `weave service route` can define."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import ServiceSet, UnderlayChanged

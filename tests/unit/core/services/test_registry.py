@@ -1,7 +1,5 @@
 """Tests which definition of a service wins when several hosts have written one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.events import (

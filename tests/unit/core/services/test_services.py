@@ -1,7 +1,5 @@
 """Tests services (forwarded ports) on one host: commands, endpoint health checks, and the desired kernel state."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.dns.records import EXPORTED, IMPORTED

@@ -1,7 +1,5 @@
 """Tests the parser for the targets of a service."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.services.target import target_of

@@ -1,7 +1,5 @@
 """Builds the status of the sample hosts from their facts alone."""
 
-from __future__ import annotations
-
 import random
 
 from core.config import Config

@@ -1,7 +1,5 @@
 """The facts of hosts with any links between them, for tests of the views of routes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Policies for the project `shop` whose effect differs from what the selectors of one of them suggest."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

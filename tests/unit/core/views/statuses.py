@@ -1,7 +1,5 @@
 """Sample statuses for tests of the reported problems."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.health.problems import Problem

@@ -1,7 +1,5 @@
 """Tests the troubleshooting advice for failed connections and transports."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.problems import Problem

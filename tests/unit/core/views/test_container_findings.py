@@ -1,7 +1,5 @@
 """Tests the reports about a service whose replicas have their own volumes, or differ."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

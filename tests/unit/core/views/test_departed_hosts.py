@@ -1,7 +1,5 @@
 """Tests that a host that has left or was removed is gone in every view, as it is in `weave ls`."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

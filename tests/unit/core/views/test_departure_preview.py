@@ -1,7 +1,5 @@
 """Tests that the previews of `weave reset` and `weave rmpeer` name what depends on the host that leaves."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

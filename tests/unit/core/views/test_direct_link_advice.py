@@ -1,7 +1,5 @@
 """Tests the advice for a relayed pair on a host that is neither of the two."""
 
-from __future__ import annotations
-
 from core.views.direct_link_advice import DirectLinkAdvice
 from tests.unit.core.views.linked_hosts import LinkedHosts, star
 

@@ -1,7 +1,5 @@
 """Tests that each view names an exposed host, on the network on which it is exposed."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.attach.exposure import HOST_NETNS

@@ -1,7 +1,5 @@
 """Tests the lists of hosts and projects that `weave ls` prints."""
 
-from __future__ import annotations
-
 from core.facts.keys import ephemeral_key, home_key, link_key, peer_key
 from core.facts.removed_peers import retire
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, PeerRecord, gone, put

@@ -1,7 +1,5 @@
 """Tests how the network lock is read from a status."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.membership.lock.status import MemberStatus

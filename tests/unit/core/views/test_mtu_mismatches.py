@@ -1,7 +1,5 @@
 """Tests the warning about containers whose MTU differs from the network's."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.health.diagnostic import ReportedProblem

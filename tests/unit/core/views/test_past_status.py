@@ -1,7 +1,5 @@
 """Tests the status that is reconstructed from the facts of an earlier time."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

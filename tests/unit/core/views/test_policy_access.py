@@ -1,7 +1,5 @@
 """Tests the lists of the policy panel. `tests/sim/test_views_agree_with_packets.py` compares them with packets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from ipaddress import ip_address
 

@@ -1,7 +1,5 @@
 """Tests which states the agent reports as problems, and which problems are alarms."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

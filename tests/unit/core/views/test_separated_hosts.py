@@ -1,7 +1,5 @@
 """Tests the warning about hosts that `weave forget` has separated from this one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the report of DNS names that several Compose projects share."""
 
-from __future__ import annotations
-
 from core.events import NameAdd, SetWorkload
 from core.types import Instant
 from core.views.problem_list import all_problems

@@ -1,7 +1,5 @@
 """Tests that IPAM messages refer to peers by nickname, unless the nickname is ambiguous."""
 
-from __future__ import annotations
-
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.wording.peer_names import SHOWN_MAX, TYPED_MAX, PeerLabels

@@ -1,7 +1,5 @@
 """Tests that the map of flows shrinks with the host's memory, but never below the kernel's conntrack table."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the routing rule for network policy exists only as long as packets may need it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests loading eBPF programs: retries after a signal, RLIMIT_MEMLOCK on older kernels, and 32-bit systems."""
 
-from __future__ import annotations
-
 import errno
 import resource
 

@@ -1,7 +1,5 @@
 """Tests the numeric IDs that represent underlay addresses in eBPF maps. Dictionaries stand in for the maps."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

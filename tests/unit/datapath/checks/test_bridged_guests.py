@@ -1,7 +1,5 @@
 """Tests which bridges count as joining guests to a LAN, and which firewalls would drop their traffic."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

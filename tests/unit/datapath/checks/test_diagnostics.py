@@ -1,7 +1,5 @@
 """Tests the doctor's advice for an MTU that is too large. `tests/kernel/checks` follows it on a real host."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.checks.diagnostics import LaunchSettings, _mtu_advice

@@ -1,7 +1,5 @@
 """Tests when `weave doctor` suggests the module `esp4_offload`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

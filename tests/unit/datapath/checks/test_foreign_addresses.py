@@ -1,7 +1,5 @@
 """Tests which routes of an internal device the doctor attributes to the kernel."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the doctor's finding about an export that the firewall blocks for some or all clients."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests detecting kube-proxy's cluster CIDR from its rules, in every proxy mode and version."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.health.diagnostic import ERROR, OK

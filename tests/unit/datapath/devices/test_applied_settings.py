@@ -1,7 +1,5 @@
 """Tests how a link's alternative names are read from netlink."""
 
-from __future__ import annotations
-
 import struct
 
 from datapath.devices.applied_settings import _alternative_names

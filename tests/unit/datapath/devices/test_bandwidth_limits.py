@@ -1,7 +1,5 @@
 """Tests the names of the devices that limit a container's ingress bandwidth."""
 
-from __future__ import annotations
-
 from datapath.devices.bandwidth_limits import device_name
 
 

@@ -1,7 +1,5 @@
 """Tests building ARP and NDP probes for duplicate address detection, and parsing the replies."""
 
-from __future__ import annotations
-
 import ipaddress
 import struct
 

@@ -1,7 +1,5 @@
 """Tests the exact bytes of gratuitous ARP requests and unsolicited neighbour advertisements."""
 
-from __future__ import annotations
-
 from ipaddress import IPv4Address, IPv6Address
 
 from datapath.devices.gratuitous_arp import announcement

@@ -1,7 +1,5 @@
 """Tests error handling when `nft` is missing, lacks JSON support, or prints unexpected output."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests reading the kernel's IPsec error counters. `tests/kernel/ipsec` reads those of a real kernel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which local address an inbound IPsec security association uses: the one that the neighbour knows."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import EspAssociation, EspCipher

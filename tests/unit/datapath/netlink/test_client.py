@@ -1,7 +1,5 @@
 """Tests netlink dumps that are interrupted by concurrent changes."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

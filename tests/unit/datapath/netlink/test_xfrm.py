@@ -1,7 +1,5 @@
 """Tests the byte-level encoding of XFRM netlink messages, and the parsing of arbitrary responses."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

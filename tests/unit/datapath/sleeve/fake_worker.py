@@ -1,7 +1,5 @@
 """A fake worker for the frame sender and the frame receiver."""
 
-from __future__ import annotations
-
 from datapath.sleeve.decoder import ReceiveState
 from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.sockets import Address

@@ -1,7 +1,5 @@
 """Two ends of a tunnel whose datagrams cross the loopback device; Unix sockets stand in for the TAP devices."""
 
-from __future__ import annotations
-
 import select
 import socket
 import time

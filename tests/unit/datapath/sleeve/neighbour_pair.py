@@ -1,7 +1,5 @@
 """Both ends of a tunnel, which probe each other in simulated time."""
 
-from __future__ import annotations
-
 import socket
 from collections import Counter, deque
 from collections.abc import Callable

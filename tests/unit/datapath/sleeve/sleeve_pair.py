@@ -1,7 +1,5 @@
 """Test helpers for the sleeve (the userspace transport): a tunnel's sender and receiver, and sample frames."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Builds TCP packets without segmentation offload, and segments GSO frames as the kernel does."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Tests what each cipher authenticates, and that it is the standard algorithm."""
 
-from __future__ import annotations
-
 import pytest
 from nacl.bindings import crypto_aead_chacha20poly1305_ietf_encrypt
 

@@ -1,7 +1,5 @@
 """Tests that Python and C see the same bytes of a packet buffer, at any alignment."""
 
-from __future__ import annotations
-
 import ctypes
 import random
 import struct

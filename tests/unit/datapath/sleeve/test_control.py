@@ -1,7 +1,5 @@
 """Tests the messages between the agent and the sleeve process."""
 
-from __future__ import annotations
-
 import random
 
 from datapath.sleeve.control import ControlError, SetTunnel, decode, encode

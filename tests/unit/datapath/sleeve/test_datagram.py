@@ -1,7 +1,5 @@
 """Tests the headers of the sleeve's datagrams."""
 
-from __future__ import annotations
-
 from datapath.sleeve.datagram import Run, runs
 
 

@@ -4,8 +4,6 @@ All must be dropped and counted, without a crash or memory growth. `tests/kernel
 sends a million of each kind to real agents.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from pathlib import Path

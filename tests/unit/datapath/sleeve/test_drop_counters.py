@@ -1,7 +1,5 @@
 """Tests that the sleeve's drops from all sources are reported under their metric labels."""
 
-from __future__ import annotations
-
 import random
 
 from datapath.sleeve.decoder import Drop

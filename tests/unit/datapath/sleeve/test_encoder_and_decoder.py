@@ -1,7 +1,5 @@
 """Tests encoding and decoding of tunnelled frames when datagrams are lost, reordered, duplicated or forged."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the parsing of the headers of frames from the TAP device, and the Internet checksum."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

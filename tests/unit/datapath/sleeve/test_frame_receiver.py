@@ -1,7 +1,5 @@
 """Tests that the sleeve delivers the frames that it receives, and follows a neighbour to another address."""
 
-from __future__ import annotations
-
 import random
 import socket
 

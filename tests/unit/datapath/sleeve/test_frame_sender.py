@@ -1,7 +1,5 @@
 """Tests that the sleeve (the userspace transport) forwards single and batched frames, with and without its C code."""
 
-from __future__ import annotations
-
 import random
 import socket
 

@@ -1,7 +1,5 @@
 """Tests the state handover from a userspace forwarding process to its successor, and when the old process exits."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

@@ -1,7 +1,5 @@
 """Tests the ICMP "fragmentation needed" and ICMPv6 "packet too big" responses to oversized packets."""
 
-from __future__ import annotations
-
 import struct
 
 from datapath.sleeve import frame, icmp

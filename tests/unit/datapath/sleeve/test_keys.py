@@ -1,7 +1,5 @@
 """Tests tunnel key rotation: both ends derive the same keys, each epoch has its own, and old keys are discarded."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which neighbours' loss is kept."""
 
-from __future__ import annotations
-
 from datapath.sleeve.loss_histories import DISCONNECTED_MAX, LossHistories
 
 

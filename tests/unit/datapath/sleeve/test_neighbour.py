@@ -1,7 +1,5 @@
 """Tests the transport states that both ends of a tunnel report as they probe each other, in simulated time."""
 
-from __future__ import annotations
-
 import itertools
 import socket
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Tests that a tunnel reports the quality of the transport that carries its frames, in simulated time."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

@@ -1,7 +1,5 @@
 """Tests that the userspace transport's C fast path matches the Python code, and leaves unusual frames to Python."""
 
-from __future__ import annotations
-
 import platform
 import random
 import shutil

@@ -1,7 +1,5 @@
 """Tests path MTU discovery on paths that change, lose packets or report wrong sizes."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

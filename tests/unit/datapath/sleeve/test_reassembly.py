@@ -1,7 +1,5 @@
 """Tests the reassembly of fragmented frames, and its limits."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

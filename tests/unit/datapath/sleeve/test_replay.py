@@ -1,7 +1,5 @@
 """Tests the replay window against a slow and simple reference model."""
 
-from __future__ import annotations
-
 import random
 
 from datapath.sleeve.replay import WINDOW, Replay

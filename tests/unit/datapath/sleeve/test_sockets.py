@@ -1,7 +1,5 @@
 """Tests the sleeve's UDP sockets: addresses, IP versions, and dropped datagrams."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

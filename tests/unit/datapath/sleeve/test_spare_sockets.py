@@ -1,7 +1,5 @@
 """Tests the pool of sockets that the unprivileged sleeve process gets from the agent."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from collections.abc import Iterator

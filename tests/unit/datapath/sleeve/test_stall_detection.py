@@ -1,7 +1,5 @@
 """Tests that an unresponsive forwarding process is killed if it hangs, but not while it is blocked in the kernel."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

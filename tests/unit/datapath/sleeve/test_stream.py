@@ -1,7 +1,5 @@
 """Tests datagram framing over TCP: datagrams arrive intact however the stream is split; invalid data is rejected."""
 
-from __future__ import annotations
-
 import random
 import socket
 from collections.abc import Iterator

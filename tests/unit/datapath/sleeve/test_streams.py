@@ -1,7 +1,5 @@
 """Tests the fallback to TCP on a slow line, in simulated time."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

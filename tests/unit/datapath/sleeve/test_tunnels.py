@@ -1,7 +1,5 @@
 """Tests tunnel replacement: the old tunnel is used until the new one is confirmed, and then keeps receiving briefly."""
 
-from __future__ import annotations
-
 import socket
 from dataclasses import replace
 

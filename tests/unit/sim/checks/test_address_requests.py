@@ -1,7 +1,5 @@
 """Tests which requests for addresses the simulator lets wait once faults have ended."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the simulator detects leaked addresses, and those that a foreign machine uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Persist

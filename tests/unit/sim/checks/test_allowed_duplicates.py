@@ -1,7 +1,5 @@
 """Tests when the simulator tolerates duplicate addresses: only if a host allocated before it learned of its removal."""
 
-from __future__ import annotations
-
 from sim.actions import AllocateAddresses, CutPower, Heal, RemovePeers, SlowDisk, Split, Start
 from tests.unit.sim.watched import THREE, A, C, SimulatedNetwork
 

@@ -1,7 +1,5 @@
 """Tests that the simulator detects a container that does not start without a reason (invariant I27)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

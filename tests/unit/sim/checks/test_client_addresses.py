@@ -1,7 +1,5 @@
 """Tests that invariant I45 passes the product, and fails if an export masquerades or ignores return paths."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

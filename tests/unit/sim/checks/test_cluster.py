@@ -1,7 +1,5 @@
 """Tests that the simulator detects the takeover of an existing Kubernetes node, and policies that hosts lack."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.index import FactIndex

@@ -1,7 +1,5 @@
 """Tests that the harness does none of the product's work, and that I30 and I31 apply where the world allows."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """Tests that each rule with a deadline (I39 to I42) passes the product, and fails if its promise is broken."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from pathlib import Path
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Tests the comparison of memos and indexes with fresh values."""
 
-from __future__ import annotations
-
 from core.facts.derived import Index, Memo
 from core.facts.index import FactIndex
 from core.facts.types import ShortIdRecord, put

@@ -1,7 +1,5 @@
 """Tests that the simulator's DNS invariant (I6) detects extra, missing and wrongly ordered records."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the simulator detects wrong and missing removals of ephemeral hosts (invariant I19)."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.causes import Cause, Reason

@@ -1,7 +1,5 @@
 """Tests the checks of a scenario's expected output: a mismatch is a violation that quotes the actual output."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import AllocateAddresses, Kill

@@ -1,7 +1,5 @@
 """Tests that the simulator detects forbidden packets during faults (I38), whatever the agents believe."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

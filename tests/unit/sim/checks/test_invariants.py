@@ -1,7 +1,5 @@
 """Tests that the simulator's convergence checks detect stale routes and unacknowledged address grants."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.replica import Replica

@@ -1,7 +1,5 @@
 """Tests that the simulator detects unstable and one-sided links in a sparse network (invariant I18)."""
 
-from __future__ import annotations
-
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord, gone
 from sim.checks.links import REST_US, LinkChecks

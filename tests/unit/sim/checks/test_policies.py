@@ -1,7 +1,5 @@
 """Tests that the simulator detects a kernel that forwards what a policy denies (invariant I17)."""
 
-from __future__ import annotations
-
 from core.kernel.policy_objects import PolicyPort
 from sim.actions import ApplyPolicy, Attach
 from sim.checks.policies import PolicyChecks

@@ -1,7 +1,5 @@
 """Tests that the simulator's reachability checks detect injected kernel faults, and report the location and cause."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Simulates long outages of a host's path-probing (sleeve) process, with VXLAN either working or blocked."""
 
-from __future__ import annotations
-
 from core.kernel.objects import FASTDP, SLEEVE, NextHop
 from sim.actions import Attach, Block, FailKernelOperations, Kill, KillSleeve, Start
 from tests.unit.sim.watched import TWO, A, B, SimulatedNetwork

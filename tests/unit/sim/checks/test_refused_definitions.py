@@ -1,7 +1,5 @@
 """Tests that the simulator requires a reason from the world for each refusal of a policy or service (invariant I29)."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

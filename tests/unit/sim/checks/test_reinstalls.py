@@ -1,7 +1,5 @@
 """Tests that the simulator follows the renumbering of a container, and detects a forbidden one (invariant I20)."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.causes import Cause, Mark, Reason

@@ -1,7 +1,5 @@
 """Tests that the simulator detects when a record written by a newer version is lost or altered during replication."""
 
-from __future__ import annotations
-
 from core.replica import Replica
 from crdt.fact import Change, Delta
 from crdt.stream import Stream

@@ -1,7 +1,5 @@
 """Tests that the simulator notices the facts that a restore has lost."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.publisher import Publisher

@@ -3,8 +3,6 @@
 If a scenario permits several rings, the simulator must detect any transfer of addresses between them.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import ring_key

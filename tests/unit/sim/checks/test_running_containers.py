@@ -1,7 +1,5 @@
 """Tests that invariant I24 notices what an agent takes from a running container."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import ContainerGone, Free, SetNames

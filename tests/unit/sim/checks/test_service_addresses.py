@@ -1,7 +1,5 @@
 """Tests that the simulator requires a serving host to get an address, if one is free (invariant I39)."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the simulator detects a service that forwards to the wrong endpoints (invariant I13)."""
 
-from __future__ import annotations
-
 from sim.actions import Attach, Export, SetEndpointHealth
 from tests.unit.sim.watched import ONE, A, SimulatedNetwork
 

@@ -1,7 +1,5 @@
 """Tests that the simulator detects packets that are wrongly delivered or dropped (invariant I28)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the simulator's model of which DNS names must exist, or not exist, after users add and remove them."""
 
-from __future__ import annotations
-
 from sim.expected.dns_records import ExpectedNames
 
 RECORDS = (("n1.weave.local.", "10.32.0.1"),)

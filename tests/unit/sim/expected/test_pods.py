@@ -1,7 +1,5 @@
 """Tests the simulator's model of the labels of pods."""
 
-from __future__ import annotations
-
 from sim.expected.pods import ExpectedPods
 
 

@@ -1,7 +1,5 @@
 """Tests the simulator's model of which services must exist."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.expected.services import ExpectedServices, Promised

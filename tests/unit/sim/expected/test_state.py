@@ -1,7 +1,5 @@
 """Tests the simulator's model of who was allocated which address."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Answer, Ok

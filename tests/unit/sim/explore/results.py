@@ -1,7 +1,5 @@
 """Builds fake passing and failing results for tests of simulation campaigns (runs over many seeds)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sim.explore.results import Result, code_id

@@ -1,7 +1,5 @@
 """Tests simulation campaigns (runs over many seeds): saving results, resuming, and reporting failures."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the coverage report of a simulation campaign: counts per seed, and the list of cases that never occurred."""
 
-from __future__ import annotations
-
 from core.coverage_marks import MARKS
 from sim.actions import ACTIONS
 from sim.explore.coverage import FORBIDDEN_MARKS, SCRIPTED, Tally

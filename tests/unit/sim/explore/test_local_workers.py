@@ -1,7 +1,5 @@
 """Tests the local worker processes that run seeds: results are collected; a dead worker is reported and replaced."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Tests the progress output of a simulation campaign: a progress bar on a terminal, and occasional lines in a log."""
 
-from __future__ import annotations
-
 from io import StringIO
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests serializing and parsing the result of one simulated seed, including errors for invalid input."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that a simulation campaign's results file survives a killed process, and is never overwritten."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

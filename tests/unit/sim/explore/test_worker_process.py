@@ -1,7 +1,5 @@
 """Tests the protocol of a worker process."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

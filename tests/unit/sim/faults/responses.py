@@ -1,7 +1,5 @@
 """Reads the responses of a simulated host."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Ok
 from sim.actions import (
     HostIndex,

@@ -1,7 +1,5 @@
 """Tests the simulated claims of addresses."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Answer, Ok

@@ -1,7 +1,5 @@
 """Tests the simulated replacement of machines, and the removal of dead ones."""
 
-from __future__ import annotations
-
 from sim.actions import AllocateAddresses, CutPower, Heal, Kill, Split, Start
 from sim.faults.ageing import RemoveDead, ReplaceMachine
 from sim.scenario import HostSpec

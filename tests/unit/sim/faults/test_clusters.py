@@ -1,7 +1,5 @@
 """Tests that simulated Kubernetes actions run only when they could happen in a real cluster."""
 
-from __future__ import annotations
-
 from sim.actions import CutPower
 from sim.faults.clusters import DeleteNode, KubectlApply, ServeStaleResponses, SlowApiServer, StopApiServer, end_faults
 from tests.unit.sim.watched import ONE, A, B, SimulatedNetwork

@@ -1,7 +1,5 @@
 """Tests the simulated exit of a container."""
 
-from __future__ import annotations
-
 from core.events import ContainerGone
 from sim.actions import (
     Attach,

@@ -1,7 +1,5 @@
 """Tests that simulated disk faults are generated, and act like real ones."""
 
-from __future__ import annotations
-
 import random
 
 from core.events import LinkDown, Persisted, PersistFailed

@@ -1,7 +1,5 @@
 """Tests the simulated containers on a Docker network."""
 
-from __future__ import annotations
-
 from core.kernel.objects import LibnetworkVeth
 from sim.actions import (
     CutPower,

@@ -1,7 +1,5 @@
 """Tests the simulated shutdown and suspension of machines."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.faults.ephemeral import ShutDown, Suspend

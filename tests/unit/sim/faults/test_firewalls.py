@@ -1,7 +1,5 @@
 """Tests the simulated firewall and NAT faults."""
 
-from __future__ import annotations
-
 from sim.actions import (
     Block,
     ExpireNatMappings,

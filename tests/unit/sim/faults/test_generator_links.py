@@ -1,7 +1,5 @@
 """Tests that the simulator generates, applies and clears each kind of network fault."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

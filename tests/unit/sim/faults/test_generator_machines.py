@@ -1,7 +1,5 @@
 """Tests that the simulator generates, applies and clears each kind of machine and disk fault."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which kinds of fault are combined in one run."""
 
-from __future__ import annotations
-
 from sim.faults.generator import Schedule
 from sim.faults.injection import GENERATORS, ISOLATING, STATE_LOSS, FaultInjector
 from tests.unit.sim.watched import ONE, SimulatedNetwork

@@ -1,7 +1,5 @@
 """Tests simulated kernel faults: agents repair the damage, sooner if they are notified, and the faults are cleared."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import Bridge, ContainerVeth

@@ -1,7 +1,5 @@
 """Tests that simulated network faults affect agents as real ones do, and are cleared when the fault phase ends."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received

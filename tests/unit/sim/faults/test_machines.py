@@ -1,7 +1,5 @@
 """Tests that simulated agent, machine and clock faults act like real ones, and end with the fault phase."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests simulated operator commands: they run only when applicable, and behave like the real ones."""
 
-from __future__ import annotations
-
 from core.ipam.address_range import universe_of
 from sim.actions import (
     AllocateAddresses,

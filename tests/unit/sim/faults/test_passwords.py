@@ -1,7 +1,5 @@
 """Tests the simulated `weave set-password`."""
 
-from __future__ import annotations
-
 from sim.actions import Kill
 from sim.faults.passwords import SetPassword
 from tests.unit.sim.watched import ONE, A, SimulatedNetwork

@@ -1,7 +1,5 @@
 """Tests the simulated `weave policy` commands."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

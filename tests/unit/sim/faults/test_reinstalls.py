@@ -1,7 +1,5 @@
 """Tests when the simulator reinstalls a host, and what the host loses."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import AllocateAddresses, Kill

@@ -1,7 +1,5 @@
 """Tests that the simulator injects faults at the critical moments of an address grant or a peer removal."""
 
-from __future__ import annotations
-
 import random
 
 from core.events import CommandReceived

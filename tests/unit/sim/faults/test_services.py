@@ -1,7 +1,5 @@
 """Tests that simulated service commands run only when their outcome can be predicted."""
 
-from __future__ import annotations
-
 from sim.actions import Attach
 from sim.faults.services import BindService, Export, RemoveService, SetEndpointHealth
 from tests.unit.sim.watched import ONE, A, B, SimulatedNetwork

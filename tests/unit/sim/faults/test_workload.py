@@ -1,7 +1,5 @@
 """Tests which user requests are generated for a run."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.actions import ApplyPolicy, Attach, Export, Expose

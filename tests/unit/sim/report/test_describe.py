@@ -1,7 +1,5 @@
 """Tests the simulator's readable descriptions of records, messages, requests and kernel operations."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import fields
 from typing import Any

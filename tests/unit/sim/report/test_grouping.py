@@ -1,7 +1,5 @@
 """Tests how simulation reports group repeated events and omit routine ones, without losing anything else."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import Bridge, Done, Op, OpResult, RetryLater, Verb

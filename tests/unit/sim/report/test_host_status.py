@@ -1,7 +1,5 @@
 """Tests the text that describes the state of each simulated host at a given time."""
 
-from __future__ import annotations
-
 from sim.actions import AllocateAddresses, Attach, CutPower, FillDisk, HostIndex, Kill, Split
 from sim.report.host_status import SHOWN_MAX, summary
 from sim.run import Run

@@ -1,7 +1,5 @@
 """Tests that a timeline begins with the outages of a run, its faults and its expectations."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import cache
 

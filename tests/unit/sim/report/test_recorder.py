@@ -1,7 +1,5 @@
 """Tests the log of a simulation: the actions, requests, messages and writes that it records, and their outcomes."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Send

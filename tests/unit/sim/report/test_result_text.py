@@ -1,7 +1,5 @@
 """Tests the text that describes the outcome of a simulation: success, a violated invariant, or a crash."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from sim.report.result_text import SENTENCE_SIZE_MAX, invariant_description, result_text_of

@@ -1,7 +1,5 @@
 """Tests the Python API that displays and saves simulation timelines in notebooks and scripts."""
 
-from __future__ import annotations
-
 import html
 import re
 from pathlib import Path

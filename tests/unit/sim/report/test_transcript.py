@@ -9,8 +9,6 @@ Review the diff before you commit it: it shows how the change affects a cluster.
 Source: etcd/raft's interaction tests (`raft/testdata`).
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

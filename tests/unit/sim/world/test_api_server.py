@@ -1,7 +1,5 @@
 """Tests the simulated Kubernetes API server."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import NodesListed

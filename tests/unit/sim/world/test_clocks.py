@@ -1,7 +1,5 @@
 """Tests simulated clocks: offset, drift and steps, and that the monotonic clock never goes backwards."""
 
-from __future__ import annotations
-
 import random
 
 from sim.world.clocks import DRIFT_MAX_PPM, SKEW_MAX_US, Clock

@@ -1,7 +1,5 @@
 """Tests the simulated disk: a power failure can lose exactly the writes that a real disk could lose."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

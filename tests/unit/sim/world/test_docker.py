@@ -1,7 +1,5 @@
 """Tests what the agent of a simulated host learns from its Docker daemon."""
 
-from __future__ import annotations
-
 from core.events import ContainerInspected, ContainerMissing, ContainersListed
 from sim.actions import Kill, RemoveContainer, SetContainerState, Start
 from tests.unit.sim.watched import ONE, A, SimulatedNetwork

@@ -1,7 +1,5 @@
 """Tests the simulated health checks of service endpoints."""
 
-from __future__ import annotations
-
 from core.effects import CheckEndpoints
 from core.services.health_checks import Check
 from sim.actions import Attach, Kill

@@ -1,7 +1,5 @@
 """Tests the settings that a simulated machine derives from its configuration."""
 
-from __future__ import annotations
-
 from sim.scenario import HostSpec
 from sim.world.host import is_managed
 from tests.unit.sim.watched import A, SimulatedNetwork

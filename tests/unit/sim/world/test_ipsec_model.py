@@ -1,7 +1,5 @@
 """Tests which VXLAN packets the model of the firewall and of IPsec lets through."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

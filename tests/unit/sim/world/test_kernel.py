@@ -1,7 +1,5 @@
 """Tests what only the fake kernel does. `tests/kernel/test_driver_contract.py` compares the rest with the driver."""
 
-from __future__ import annotations
-
 from core.kernel.objects import Bridge, ContainerVeth, Done, Op, RetryLater, Verb
 from core.kernel.scope import Part
 from sim.world.kernel import FakeKernel

@@ -1,7 +1,5 @@
 """Tests the model of LANs that use the same private range."""
 
-from __future__ import annotations
-
 from sim.world.addresses import Addresses
 from sim.world.lans import Lans
 

@@ -1,7 +1,5 @@
 """Tests that simulated links apply their configured latency, jitter, loss, congestion and corruption."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Tests that the simulator's message size estimates are close to the real encoded sizes."""
 
-from __future__ import annotations
-
 from core.protocol.messages import (
     Buckets,
     Deltas,

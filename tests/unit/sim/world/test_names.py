@@ -1,7 +1,5 @@
 """Tests the names and addresses of simulated hosts."""
 
-from __future__ import annotations
-
 import ipaddress
 
 from sim.world.names import SECOND_NAMES, address_of, nat_address_of, peer_name

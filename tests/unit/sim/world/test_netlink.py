@@ -1,7 +1,5 @@
 """Tests each simulated netlink failure, and the kernel state that it leaves behind."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests each forwarding rule of the simulator's packet model. `tests/kernel` compares it with the real kernel."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the simulated future release: current hosts must accept and relay the data that they do not understand."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

@@ -1,7 +1,5 @@
 """Tests that simulated TCP connections preserve order, stall, reset and become half-open like real ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.protocol.messages import Digest, Have

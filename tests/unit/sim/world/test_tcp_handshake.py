@@ -1,7 +1,5 @@
 """Tests when a simulated TCP connection attempt succeeds, is refused, or times out."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 

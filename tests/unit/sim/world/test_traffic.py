@@ -1,7 +1,5 @@
 """Tests the model of the neighbour caches of containers."""
 
-from __future__ import annotations
-
 from sim.actions import Attach
 from sim.world.traffic import DELAY_US, PROBES_US, REACHABLE_US
 from tests.unit.sim.watched import ONE, A, SimulatedNetwork

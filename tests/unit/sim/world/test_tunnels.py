@@ -1,7 +1,5 @@
 """Tests simulated tunnels: detecting which transports work, selecting one, and encrypting where required."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

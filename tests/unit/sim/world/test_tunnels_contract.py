@@ -3,8 +3,6 @@
 The simulator sends no probes, so its results hold only while the real failure detector is no slower than its constants.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field
 from functools import cache

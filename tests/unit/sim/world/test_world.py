@@ -1,7 +1,5 @@
 """Tests the event loop of the simulated world."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import ContainerMissing

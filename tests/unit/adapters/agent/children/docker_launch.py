@@ -1,7 +1,5 @@
 """Starts and stops the real Docker proxy and plugin processes, without an agent."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the discovery socket, and the list of containers that its process receives."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Tests that the Docker plugin process outlives its agent, is adopted or replaced by the next one, and cleans up."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

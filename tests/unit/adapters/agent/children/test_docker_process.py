@@ -1,7 +1,5 @@
 """Tests that the agent runs without its Docker proxy and plugin processes, and that a launch reports a late one."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

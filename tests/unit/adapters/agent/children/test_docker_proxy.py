@@ -1,7 +1,5 @@
 """Tests the listeners and the shims that the agent prepares for the Docker proxy."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import stat

@@ -1,7 +1,5 @@
 """Tests how a new agent finds, adopts, replaces or stops a helper process that outlived the previous agent."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import resource

@@ -1,7 +1,5 @@
 """Tests which silent helper processes count as hung."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

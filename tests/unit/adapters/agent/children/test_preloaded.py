@@ -1,7 +1,5 @@
 """Tests that a process that was started early gets its options later, or is replaced if it has died."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Tests the installation of the shims that containers of the Docker proxy mount."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that the process supervisor keeps retrying when a process cannot be started, or cannot be killed."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the DNS server is sent the members of a name only if its response depends on the client."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.dns.process import encode_effect

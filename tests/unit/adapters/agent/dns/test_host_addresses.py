@@ -1,7 +1,5 @@
 """Tests on which of the host's addresses the DNS server listens."""
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import Any

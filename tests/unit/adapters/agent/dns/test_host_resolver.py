@@ -1,7 +1,5 @@
 """Tests when the agent and its subcommands configure systemd-resolved. The real one is never contacted."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

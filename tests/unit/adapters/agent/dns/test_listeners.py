@@ -1,7 +1,5 @@
 """Tests which sockets the DNS server gets, and when they have to be polled."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from types import SimpleNamespace

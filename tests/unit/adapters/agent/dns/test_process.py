@@ -1,7 +1,5 @@
 """Tests that the DNS server process outlives its agent, and is adopted or replaced by the next without downtime."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """Tests when the agent opens the sockets of a container's DNS relay, and when it removes the relay."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

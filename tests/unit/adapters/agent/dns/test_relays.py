@@ -1,7 +1,5 @@
 """Tests how the agent keeps the DNS relays of containers, and passes them to the DNS server."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

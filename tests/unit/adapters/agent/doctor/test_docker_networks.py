@@ -1,7 +1,5 @@
 """Tests what `weave doctor` reports about the gateway bridge, and about the range of named networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.doctor.docker_networks import gateway_findings, network_findings

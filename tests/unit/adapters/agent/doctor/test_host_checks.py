@@ -1,7 +1,5 @@
 """Tests the check of the CNI configurations on a Kubernetes node by `weave doctor`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

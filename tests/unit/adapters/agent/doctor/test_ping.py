@@ -1,7 +1,5 @@
 """Tests the ping with which `weave doctor` tells a firewall from a host that is down."""
 
-from __future__ import annotations
-
 import socket
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Health checks of endpoints that appear, fail and recover: which changes are reported, and when."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,7 +1,5 @@
 """Tests the TCP and script health checks of service endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,7 +1,5 @@
 """Tests name resolution for service endpoints, and the rejection of addresses that containers cannot reach."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.health_checks.resolver import Resolved, resolve

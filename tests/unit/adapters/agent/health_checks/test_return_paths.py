@@ -1,7 +1,5 @@
 """Tests the schedule of the checks of return paths."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Sequence

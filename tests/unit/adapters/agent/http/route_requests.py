@@ -1,7 +1,5 @@
 """Sends single requests to the agent's HTTP routes, and shows what reaches the state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Hosts in typical states, for the tests of the status and of its routes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from core.events import Allocate, AttachRequested, CommandReceived, Connect, DialFailed

@@ -1,7 +1,5 @@
 """Runs the agent's HTTP server without an agent, and records the events that it would send to the state machine."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import Awaitable, Callable

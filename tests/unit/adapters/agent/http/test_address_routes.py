@@ -1,7 +1,5 @@
 """Tests the route from which the Docker proxy reads the addresses of this host's containers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

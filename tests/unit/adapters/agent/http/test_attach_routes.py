@@ -1,7 +1,5 @@
 """Tests the routes that attach containers and expose the host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that slow views delay neither commands nor probes nor root, and that every view is up to date."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Tests how replies of the state machine become HTTP responses."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the web UI rejects requests with an unknown Host header, and cross-site requests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

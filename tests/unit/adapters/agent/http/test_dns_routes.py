@@ -1,7 +1,5 @@
 """Tests the DNS routes: the commands that they send, and the requests that they refuse."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

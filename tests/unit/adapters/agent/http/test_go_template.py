@@ -1,7 +1,5 @@
 """Tests the Go template interpreter behind `weave report -f`."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the parameters of `/healthz`, and what it reveals on the metrics address."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

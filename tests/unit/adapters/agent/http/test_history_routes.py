@@ -1,7 +1,5 @@
 """Tests the routes of `weave at` and `weave why`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.unit.adapters.agent.http.route_requests import send

@@ -1,7 +1,5 @@
 """Tests `weave at` and `weave why` against a history file, without an agent."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that encoding a document in pieces does not change its text."""
 
-from __future__ import annotations
-
 from json import JSONEncoder
 
 import pytest

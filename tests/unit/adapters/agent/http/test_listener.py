@@ -1,7 +1,5 @@
 """Tests the HTTP listener's connection limits and timeouts against idle, slow and malformed clients."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

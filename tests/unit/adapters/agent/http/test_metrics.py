@@ -1,7 +1,5 @@
 """Tests the names and the format of the Prometheus metrics, on which dashboards depend."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from adapters.agent.http.metrics import Metrics

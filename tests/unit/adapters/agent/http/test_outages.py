@@ -1,7 +1,5 @@
 """Tests which states count as an outage of this host or of a Compose project."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

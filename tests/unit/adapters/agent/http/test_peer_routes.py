@@ -1,7 +1,5 @@
 """Tests the routes that add and remove peers."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from urllib.parse import quote

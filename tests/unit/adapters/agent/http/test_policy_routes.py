@@ -1,7 +1,5 @@
 """Tests the routes for network policies."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

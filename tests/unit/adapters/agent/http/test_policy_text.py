@@ -1,7 +1,5 @@
 """Tests the table of `weave policy`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

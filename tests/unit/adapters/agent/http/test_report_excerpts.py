@@ -1,7 +1,5 @@
 """Tests the HTTP routes that return parts of the status report."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

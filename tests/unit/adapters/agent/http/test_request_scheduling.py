@@ -1,7 +1,5 @@
 """Tests that expensive requests share their work, and that their queue is bounded."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

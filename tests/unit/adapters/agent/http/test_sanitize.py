@@ -1,7 +1,5 @@
 """Tests that text from other hosts can neither add lines nor control the terminal."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.http.sanitize import lines_of, plain

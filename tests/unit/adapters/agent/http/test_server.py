@@ -1,7 +1,5 @@
 """Tests the agent's HTTP server: its listeners and their access control."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import stat

@@ -1,7 +1,5 @@
 """Tests that HTTP requests can list the maximum number of peers or policies, and that longer lists are refused."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

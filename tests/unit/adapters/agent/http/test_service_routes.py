@@ -1,7 +1,5 @@
 """Tests the routes of `weave service`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

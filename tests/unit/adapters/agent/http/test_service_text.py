@@ -1,7 +1,5 @@
 """Tests the table of `weave service ls`."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

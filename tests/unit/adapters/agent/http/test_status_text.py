@@ -1,7 +1,5 @@
 """Tests the formats of the status text, the JSON report and the metrics, which scripts and dashboards parse."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests the parser for times that users pass to commands such as `weave at`."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime
 

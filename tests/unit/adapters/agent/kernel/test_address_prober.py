@@ -1,7 +1,5 @@
 """Tests duplicate address detection: which replies are reported, and what happens if no probe can be sent."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Tests how long `weave launch` waits for the network devices."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests that reads of the kernel's counters are shared, and do not wait for a busy kernel thread."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

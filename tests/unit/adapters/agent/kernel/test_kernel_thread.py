@@ -1,7 +1,5 @@
 """Tests that the thread that reads kernel state logs and retries a failed read, and propagates only bugs."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A node whose file system and processes are temporary directories."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes the files of a fake node (the fixture `root`), and installs the CNI plugin on it."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Builds pods as the API server describes them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 NODE = "dkk2"

@@ -3,8 +3,6 @@
 The recordings hold the initial lists of namespaces, nodes and pods, and all pod events while three pods ran.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import lzma

@@ -1,7 +1,5 @@
 """Tests the Kubernetes API client: paginated lists, watches, and the handling of invalid responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

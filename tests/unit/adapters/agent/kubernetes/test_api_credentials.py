@@ -1,7 +1,5 @@
 """Tests how the agent finds and authenticates to the Kubernetes API server, by service account or kubeconfig."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import sys

@@ -1,7 +1,5 @@
 """Tests the parsing of nodes and pods in the responses of the API server."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.kubernetes.api_objects import MIGRATION_LABEL, Node, node_of, pod_of

@@ -1,7 +1,5 @@
 """A node that joins another cluster starts afresh if it has no pods, and raises an alarm otherwise."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

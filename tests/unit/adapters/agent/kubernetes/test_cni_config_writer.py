@@ -1,7 +1,5 @@
 """Tests that a node writes its CNI configuration, which lets pods start, only after it has an overlay address."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

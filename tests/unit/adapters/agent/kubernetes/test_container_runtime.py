@@ -1,7 +1,5 @@
 """Tests that the directories of the node's container runtime are read from its configuration."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests when a cluster generates a password, and that all its nodes start with the same one."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -1,7 +1,5 @@
 """Tests how the agent on a Kubernetes node handles nodes and pods, using responses recorded from 1.20 and 1.36."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

@@ -3,8 +3,6 @@
 Temporary directories stand in for the node's file system and processes.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the policy watch against an API server that does not serve ClusterNetworkPolicy, permanently or temporarily."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Tests how nodes agree on the initial division of the IP range: the first one stored in the API server wins."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

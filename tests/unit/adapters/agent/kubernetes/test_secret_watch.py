@@ -1,7 +1,5 @@
 """Tests that a running agent does not hand its cluster's password to another cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

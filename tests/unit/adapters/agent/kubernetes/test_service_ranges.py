@@ -1,7 +1,5 @@
 """Tests the detection of the Kubernetes service CIDR, whose addresses must not be allocated to pods."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.kubernetes.api_client import ApiClient

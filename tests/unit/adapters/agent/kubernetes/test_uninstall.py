@@ -1,7 +1,5 @@
 """Tests when the agent cleans up its Kubernetes node on uninstall, and that it leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from pathlib import Path

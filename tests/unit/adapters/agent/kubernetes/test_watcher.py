@@ -1,7 +1,5 @@
 """Tests the timing of the list-and-watch loop against a slow Kubernetes API server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

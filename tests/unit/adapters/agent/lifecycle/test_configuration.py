@@ -1,7 +1,5 @@
 """Tests what an agent saves at its start, and its warning about a lost password."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Tests that the agent returns its free addresses to other hosts only if the init system reports a shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a process raises its soft limit on open files as far as needed, up to the hard limit."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the agent's integration with systemd (readiness notification) and with Docker's container restarts."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

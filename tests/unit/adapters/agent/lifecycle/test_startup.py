@@ -1,7 +1,5 @@
 """Tests which options and key the agent starts with. `tests/docker/test_saved_config.py` uses a real systemd."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

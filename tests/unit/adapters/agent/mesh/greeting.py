@@ -1,7 +1,5 @@
 """Opens an authenticated connection to an agent, for tests that then send messages by hand."""
 
-from __future__ import annotations
-
 import asyncio
 
 from adapters.agent.mesh.authenticator import Authenticator

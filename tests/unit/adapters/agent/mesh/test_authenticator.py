@@ -1,7 +1,5 @@
 """Tests the rate limit on failed password attempts from one address."""
 
-from __future__ import annotations
-
 from adapters.agent.mesh.authenticator import ADDRESSES_MAX, BURST, INTERVAL_S, NETWORK_INTERVAL_S, AttemptLimiter
 
 

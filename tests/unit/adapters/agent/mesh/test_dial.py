@@ -1,7 +1,5 @@
 """Tests dialling a hostname with several addresses: which one is used, when, and the error if all fail."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Tests that libsodium's group arithmetic matches that of the package `spake2`."""
 
-from __future__ import annotations
-
 from spake2 import SPAKE2_A, SPAKE2_B
 
 from adapters.agent.mesh.ed25519 import PARAMETERS

@@ -1,7 +1,5 @@
 """Tests that a byte stream is split into messages, and rejected if a frame is too large."""
 
-from __future__ import annotations
-
 import random
 import struct
 

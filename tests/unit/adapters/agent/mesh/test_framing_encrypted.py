@@ -1,7 +1,5 @@
 """Tests that encrypted frames can be decrypted only in order, and that rekeying loses no frame."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Tests the authentication handshake between agents in memory, including downgrade, replay and guessing attacks."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest

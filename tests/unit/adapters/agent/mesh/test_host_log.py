@@ -1,7 +1,5 @@
 """Tests the log of hosts that connect, are lost or are rejected."""
 
-from __future__ import annotations
-
 from adapters.agent.mesh.host_log import LINES_MAX, REPEAT_S, HostLog
 from core.events import DialFailed, LinkDown, LinkUp
 from core.health.problems import Problem

@@ -1,7 +1,5 @@
 """Tests what an identity proves. `tests/laws/test_identity_laws.py` has its laws within the handshake."""
 
-from __future__ import annotations
-
 from nacl.signing import SigningKey
 
 from adapters.agent.mesh.identity import Identity, verify

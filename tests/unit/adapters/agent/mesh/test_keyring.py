@@ -1,7 +1,5 @@
 """Tests that the keyring holds a session secret while a connection uses it, and for one minute afterwards."""
 
-from __future__ import annotations
-
 from adapters.agent.mesh import keyring as module
 from adapters.agent.mesh.keyring import GRACE_S, UNUSED_MAX, Keyring
 from core.protocol.key_derivation import session_of

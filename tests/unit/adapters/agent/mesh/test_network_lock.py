@@ -1,7 +1,5 @@
 """Tests how an agent loads its keys and its access list, and what it does if those files are damaged."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from inspect import iscoroutinefunction
 from pathlib import Path

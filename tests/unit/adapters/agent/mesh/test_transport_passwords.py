@@ -1,7 +1,5 @@
 """Tests connections between agents with and without passwords: authentication, error reports and rate limits."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

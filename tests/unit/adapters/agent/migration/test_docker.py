@@ -1,7 +1,5 @@
 """Tests the agent's part in `weave import`."""
 
-from __future__ import annotations
-
 import socket
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the progress of a migration in the status, and the alarm about its gateway."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

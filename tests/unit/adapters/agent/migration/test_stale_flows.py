@@ -1,7 +1,5 @@
 """Tests when the agent makes Weave Net's routers flush their flows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how a starting agent finds out whether it runs the migration gateway."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the queries with which the CNI and netavark plugins read this host's attachments."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

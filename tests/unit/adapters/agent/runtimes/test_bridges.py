@@ -1,7 +1,5 @@
 """Tests the discovery of bridges in the network configurations of Podman and CNI runtimes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

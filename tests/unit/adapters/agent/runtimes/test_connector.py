@@ -1,7 +1,5 @@
 """Tests how containers are attached and detached for a runtime, through the CNI plugin."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

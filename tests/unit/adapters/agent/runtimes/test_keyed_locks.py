@@ -1,7 +1,5 @@
 """Tests per-key locks: requests for the same key are serialized, and those for different keys run concurrently."""
 
-from __future__ import annotations
-
 import asyncio
 
 from adapters.agent.runtimes.keyed_locks import KeyedLocks

@@ -1,7 +1,5 @@
 """A host with an empty history."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Writes a history file at times that a test chooses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.agent.storage.history import History

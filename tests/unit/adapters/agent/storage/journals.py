@@ -3,8 +3,6 @@
 Run as a script, it writes to a journal until it is killed.
 """
 
-from __future__ import annotations
-
 import queue
 import sys
 from collections.abc import Callable, Sequence

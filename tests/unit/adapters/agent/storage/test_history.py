@@ -1,7 +1,5 @@
 """Tests the history database behind `weave at`: it returns past states, and corruption does not affect the agent."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from collections.abc import Callable

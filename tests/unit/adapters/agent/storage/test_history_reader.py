@@ -1,7 +1,5 @@
 """Tests the queries of the history file, also of a damaged one."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 

@@ -1,7 +1,5 @@
 """Tests the journal (the agent's SQLite database): confirmed commits survive a restart; failed ones leave no trace."""
 
-from __future__ import annotations
-
 import os
 import random
 import resource

@@ -1,7 +1,5 @@
 """Tests that a corrupt or foreign journal (the agent's SQLite database) is detected, moved aside and not used."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

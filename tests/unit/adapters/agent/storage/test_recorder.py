@@ -1,7 +1,5 @@
 """Tests the event recorder (`--record`): events are written before they are handled, and I/O errors are harmless."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

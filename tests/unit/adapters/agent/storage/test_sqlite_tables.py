@@ -1,7 +1,5 @@
 """Tests that the agent's database is compatible with version 0.1.0, and with SQLite versions without STRICT tables."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Keeps the subcommands away from this host's agent and Docker daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the checks of `weave agent` before it starts."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

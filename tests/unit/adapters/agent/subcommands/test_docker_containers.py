@@ -1,7 +1,5 @@
 """Tests that Docker's containers keep working after `weave stop` and `weave reset`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

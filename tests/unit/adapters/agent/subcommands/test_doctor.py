@@ -1,7 +1,5 @@
 """Tests the output and the exit status of `weave doctor`."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.__main__ import main

@@ -1,7 +1,5 @@
 """Tests `weave at` and `weave why` on a host whose agent is not running."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the commands that prepare a host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

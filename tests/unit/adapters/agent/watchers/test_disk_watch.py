@@ -1,7 +1,5 @@
 """Tests that a nearly full disk is a warning until space is freed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the check for containers that have exited unnoticed."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

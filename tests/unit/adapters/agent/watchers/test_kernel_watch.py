@@ -1,7 +1,5 @@
 """Tests how changes that other programs make to the kernel's configuration are detected."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

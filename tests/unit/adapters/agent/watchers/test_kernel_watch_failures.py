@@ -1,7 +1,5 @@
 """Tests that no change is missed when the kernel's notifications cannot be read."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -1,7 +1,5 @@
 """Tests how the events and the crashes of the sleeve process reach the state machine."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the reports of traffic to peers. `test_kernel_watch.py` checks that a small network is not polled."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """The browser of the web UI's tests. Each file starts one, because that is slow."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

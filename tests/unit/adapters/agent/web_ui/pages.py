@@ -1,7 +1,5 @@
 """Serves, opens and reads the web UI, for the tests that use a browser."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import threading

@@ -5,8 +5,6 @@ follow the conventions of Docker, Compose and Kubernetes, so that labels have re
 always produce the same network.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Tests the web UI's live updates: a snapshot followed by diffs, isolation of slow clients, and CPU limits."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Mapping

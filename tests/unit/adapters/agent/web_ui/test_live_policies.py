@@ -1,7 +1,5 @@
 """Tests that the live map has the lists of the policy panel, and does not compute them for each drawing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from unittest.mock import Mock

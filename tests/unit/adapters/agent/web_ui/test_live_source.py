@@ -1,7 +1,5 @@
 """Tests the figures and the revision of the live topology map."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Tests in a real browser that the web UI shows the past as a real history file has recorded it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path

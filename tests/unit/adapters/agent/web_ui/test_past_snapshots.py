@@ -1,7 +1,5 @@
 """Tests the web UI's history view: past topology maps, and the histogram of changes over time."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests in a real browser that the policy panel and the list of policies show the connections that are open."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field

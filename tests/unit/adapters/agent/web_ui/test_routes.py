@@ -1,7 +1,5 @@
 """Tests the web UI's HTTP routes: static files, headers, rejected requests, and the live update stream."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import socket

@@ -1,7 +1,5 @@
 """Tests in a real browser how the web UI shows routes, at the widths of a desktop and of a phone."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace

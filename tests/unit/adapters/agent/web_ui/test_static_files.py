@@ -1,7 +1,5 @@
 """Checks the web UI's static files: no inline code, no third-party content, and no missing files."""
 
-from __future__ import annotations
-
 import re
 from html.parser import HTMLParser
 from pathlib import PurePosixPath

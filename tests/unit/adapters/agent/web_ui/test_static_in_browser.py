@@ -3,8 +3,6 @@
 `tests/kernel/agents/test_web_ui.py` uses a real agent. These tests share one browser, because it is slow to start.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

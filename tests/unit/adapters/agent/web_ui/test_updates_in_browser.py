@@ -3,8 +3,6 @@
 `tests/kernel/agents/test_web_ui.py` kills and freezes a real agent.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Tests which files a reset and a change of cluster remove. Fakes stand in for the kernel."""
 
-from __future__ import annotations
-
 import contextlib
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests on which hosts an agent refuses to start, and how it adapts to the others. Fakes stand in for the kernel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests when an earlier check still vouches for the kernel objects. `tests/kernel/agents` has real old agents."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the rules that hold for the routes of all components together."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the CLI tracks and configures an agent that runs in a container. Docker is not needed."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

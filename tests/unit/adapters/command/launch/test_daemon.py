@@ -1,7 +1,5 @@
 """Tests the progress messages of a launch whose agent is slow to start."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

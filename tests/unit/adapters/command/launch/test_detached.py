@@ -1,7 +1,5 @@
 """Tests how the outcome of a step in a detached process reaches the user."""
 
-from __future__ import annotations
-
 import os
 import signal
 

@@ -1,7 +1,5 @@
 """Tests that a launch fails if Docker's TLS settings do not match the proxy's, but not if Docker is down."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Iterator

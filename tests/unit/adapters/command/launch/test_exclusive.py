@@ -1,7 +1,5 @@
 """Tests the lock of the commands that replace the agent."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests when `weave token` and `weave invite` print a join command, and what the agent learns of an invitation."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

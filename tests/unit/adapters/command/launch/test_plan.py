@@ -1,7 +1,5 @@
 """Tests how `weave launch` combines its arguments with the configuration that earlier launches saved."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the remark on a join command that names a private address."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what `weave launch` reports while an agent is running."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests `weave set` without a real agent. `tests/kernel/agents/test_set_options.py` has running agents."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests which arguments `weave set-password` accepts and rejects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what `weave set` saves for the systemd unit, and how it introduces the new agent's problems."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the warnings with which `weave launch` starts an agent."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

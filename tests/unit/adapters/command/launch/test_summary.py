@@ -1,7 +1,5 @@
 """Tests the summary that `weave launch` prints at a terminal."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

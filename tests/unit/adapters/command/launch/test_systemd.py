@@ -1,7 +1,5 @@
 """Tests what a launch through the systemd unit leaves behind, with a fake `systemctl`."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests join tokens (`weave launch --join`), which contain the network password and a peer's address."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `--join-file`, `--password-file` and `--old-password-file`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests how the Docker proxy and the Docker plugin report to their agent and follow its commands."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

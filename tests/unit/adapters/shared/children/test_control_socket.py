@@ -1,7 +1,5 @@
 """Tests a helper process's side of its control socket, whose protocol is the same in all versions."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Tests that helper processes inherit no secrets."""
 
-from __future__ import annotations
-
 from adapters.shared.children.environment import helper_environment
 from adapters.shared.etc_default_weave import SECRETS
 

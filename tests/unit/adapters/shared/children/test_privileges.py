@@ -1,7 +1,5 @@
 """Tests that a helper process gives up root for good, or warns that it cannot."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the line with which a helper process sends its problems to the agent."""
 
-from __future__ import annotations
-
 from adapters.shared.children.control_socket import ALARM, ALARM_SIZE_MAX
 from adapters.shared.children.problem_lines import decode_problems, encode_problems
 from core.health.diagnostic import alarm, warning

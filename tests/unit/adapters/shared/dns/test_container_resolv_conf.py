@@ -1,7 +1,5 @@
 """Tests which DNS servers a container gets, and how an edited `resolv.conf` is recognised."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.dns.container_resolv_conf import dns_servers, original, pointed, restored, uses_weave_dns

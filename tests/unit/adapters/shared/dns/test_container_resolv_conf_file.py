@@ -1,7 +1,5 @@
 """Tests that Docker's hash of `resolv.conf` follows our edits, but not those of the container."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from pathlib import Path

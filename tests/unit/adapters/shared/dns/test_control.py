@@ -1,7 +1,5 @@
 """Tests the messages between the agent and the DNS server."""
 
-from __future__ import annotations
-
 import os
 import socket
 

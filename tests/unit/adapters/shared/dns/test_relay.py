@@ -1,7 +1,5 @@
 """Tests which containers get a DNS relay, and the validation of its settings."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict
 

@@ -1,7 +1,5 @@
 """The upstream servers in `resolv.conf`, and changes of that file."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests how the DNS server's sockets are opened and named."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

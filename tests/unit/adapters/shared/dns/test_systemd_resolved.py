@@ -1,7 +1,5 @@
 """Tests which settings of the bridge are changed, with a fake `resolvectl`."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.dns import systemd_resolved

@@ -1,7 +1,5 @@
 """Tests which API version a request to Docker names."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Tests that the proxy's background requests do not start a stopped, socket-activated Docker daemon."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

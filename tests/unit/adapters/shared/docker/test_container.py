@@ -1,7 +1,5 @@
 """Tests the typed view of a Docker container, with the nulls and omissions of real daemons."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

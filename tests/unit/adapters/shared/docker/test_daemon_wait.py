@@ -1,7 +1,5 @@
 """Tests waiting for the Docker daemon: retries back off, but happen at once when its socket appears."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests how a Docker container's inspect result and on-disk configuration are described."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests edits of a container's `/etc/hosts`, which the container can write too."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that the Docker event watcher reconnects when the stream ends, and retries failed work promptly."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

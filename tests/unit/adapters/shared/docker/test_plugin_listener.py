@@ -1,7 +1,5 @@
 """Tests how the sockets of the Docker plugin are opened."""
 
-from __future__ import annotations
-
 import select
 import socket
 import stat

@@ -1,7 +1,5 @@
 """Tests the loading of the proxy's TLS files, and the removal of its sockets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

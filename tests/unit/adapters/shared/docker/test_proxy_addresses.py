@@ -1,7 +1,5 @@
 """Tests the file from which unprivileged users read the proxy's addresses."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests finding published ports whose server listens only on its overlay address."""
 
-from __future__ import annotations
-
 import os
 import socket
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """Tests which process counts as this host's Docker daemon."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

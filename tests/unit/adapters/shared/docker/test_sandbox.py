@@ -1,7 +1,5 @@
 """Tests which path of a container's network namespace is used."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

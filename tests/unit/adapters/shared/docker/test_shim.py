@@ -1,7 +1,5 @@
 """Tests that the committed container entrypoint shim (`/w/w`) matches its source and is statically linked."""
 
-from __future__ import annotations
-
 import shutil
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """Tests when the data directory keeps containers of the proxy from running their shim."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from types import SimpleNamespace

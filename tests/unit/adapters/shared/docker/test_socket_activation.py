@@ -1,7 +1,5 @@
 """Tests detecting a stopped, socket-activated Docker daemon by finding in /proc which processes hold its socket."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

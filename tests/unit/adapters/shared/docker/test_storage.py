@@ -1,7 +1,5 @@
 """Tests the definition of data."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """Tests how containers are read from the files of a Docker daemon that does not respond yet."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a pending address request keeps waiting even if the query for the cause of the delay fails or hangs."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

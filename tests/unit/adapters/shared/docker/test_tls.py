@@ -1,7 +1,5 @@
 """The TLS settings of a Docker daemon are read from its flags and its configuration file."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the report of Docker containers that are not attached to the overlay, with a reason and a remedy for each."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from adapters.shared.docker.client import Missing

@@ -1,7 +1,5 @@
 """A host whose commands and agents decide how to start, and save the result in real files, but start no process."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

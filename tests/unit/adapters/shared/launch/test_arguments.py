@@ -1,7 +1,5 @@
 """Tests reading the arguments of `weave launch` as named options."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.launch.arguments import DATA_DIR, RESUME, in_effect

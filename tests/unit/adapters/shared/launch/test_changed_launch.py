@@ -1,7 +1,5 @@
 """`weave set` changes the options that it names, in any spelling, and nothing else."""
 
-from __future__ import annotations
-
 import shlex
 
 import pytest

@@ -8,8 +8,6 @@ Each cell has the key, and then what remains of the first launch:
     refused
 """
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

@@ -1,7 +1,5 @@
 """A launch names the saved options and peers that it drops."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.launch.dropped_options import dropped_warnings

@@ -1,7 +1,5 @@
 """Tests what a launch learns from the last and from the chosen data directory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

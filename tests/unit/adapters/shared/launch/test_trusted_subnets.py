@@ -1,7 +1,5 @@
 """Tests that a password encrypts the public subnets that a host has trusted in order to connect without one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Tests the option `--share-labels`."""
 
-from __future__ import annotations
-
 import argparse
 from pathlib import Path
 

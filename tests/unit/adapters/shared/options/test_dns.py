@@ -1,7 +1,5 @@
 """Tests the options of the DNS server."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.options.settings import parse

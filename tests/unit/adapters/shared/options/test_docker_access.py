@@ -1,7 +1,5 @@
 """Tests that the proxy's listen and TLS options do not widen access to the Docker daemon, except on request."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

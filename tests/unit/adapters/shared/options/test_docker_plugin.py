@@ -1,7 +1,5 @@
 """Tests the options of the Docker plugin."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests the options of the Docker proxy. `test_docker_access.py` tests who may connect to it."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

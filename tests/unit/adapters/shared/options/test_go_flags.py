@@ -1,7 +1,5 @@
 """Every option of Weave Net's router works, or is refused with an alternative."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.options.docker_plugin import PluginOptions, from_text

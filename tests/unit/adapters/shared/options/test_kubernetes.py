@@ -1,7 +1,5 @@
 """Tests that the environment variables of Weave Net's Kubernetes add-on keep their meaning."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.shared.options.docker_plugin import PluginOptions

@@ -1,7 +1,5 @@
 """What this version saves starts an agent of the previous release too, and loses nothing for this version."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the options `--record` and `--record-limit`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from adapters.shared.options.recording import RecordingOptions

@@ -1,7 +1,5 @@
 """Tests parsing the options of `weave launch`, and their compatibility with Weave Net."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

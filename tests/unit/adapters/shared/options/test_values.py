@@ -1,7 +1,5 @@
 """Tests the parsers of the values of launch options."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.options.values import SettingsError, listen_address, network_range, peer_name, seed_mode

@@ -1,7 +1,5 @@
 """Reports of Weave Net's routers in small networks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

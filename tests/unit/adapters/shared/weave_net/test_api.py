@@ -1,7 +1,5 @@
 """Tests the client of a Weave Net router's HTTP API."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator, Mapping
 from pathlib import Path

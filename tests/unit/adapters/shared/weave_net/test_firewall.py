@@ -1,7 +1,5 @@
 """Tests which iptables rules count as Weave Net's."""
 
-from __future__ import annotations
-
 from adapters.shared.weave_net import firewall
 
 

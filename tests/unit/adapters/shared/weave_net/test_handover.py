@@ -1,7 +1,5 @@
 """Tests that an agent waits for `weave import`, and starts only with its consent."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The handshake with a Weave Net router. `tests/migration` checks that the real one accepts it."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 

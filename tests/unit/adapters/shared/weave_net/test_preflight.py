@@ -1,7 +1,5 @@
 """Tests the checks that keep a migration from cutting off other hosts."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from dataclasses import replace

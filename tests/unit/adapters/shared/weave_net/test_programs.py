@@ -1,7 +1,5 @@
 """Tests how the migration runs external programs."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests parsing the report of a Weave Net router. The tests of `weave import` use recorded reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.weave_net.report import Connection, parse_report

@@ -1,7 +1,5 @@
 """Tests parsing the command line of a Weave Net router. The tests of `weave import` translate a recorded one."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.command_line import Failure

@@ -1,7 +1,5 @@
 """Writes a journal with policies, in the agent's schema."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

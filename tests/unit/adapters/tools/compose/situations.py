@@ -1,7 +1,5 @@
 """Builds the inputs of `weave compose-up`, from the form in which Compose and Docker give them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from adapters.shared.docker.container import DockerContainer, parse_container

@@ -1,7 +1,5 @@
 """Tests which starts the claims to data refuse, what the refusal says, and what an accepted run claims."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 

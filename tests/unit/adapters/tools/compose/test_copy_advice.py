@@ -1,7 +1,5 @@
 """What `weave compose-up` advises when it refuses a move."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests what `weave compose-up` tells the other hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.compose.declaration import digest_of

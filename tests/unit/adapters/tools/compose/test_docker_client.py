@@ -1,7 +1,5 @@
 """Tests when `weave compose-up` reads the Docker client's settings itself, and that it imports no slow module."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests that only `COMPOSE_FILE` changes in a `.env`, however it was saved."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.compose.env_file import plain_list, with_files

@@ -1,7 +1,5 @@
 """Tests that an update of `.env` in place survives a kill at any byte."""
 
-from __future__ import annotations
-
 import os
 import stat
 from pathlib import Path

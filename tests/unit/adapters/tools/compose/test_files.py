@@ -3,8 +3,6 @@
 `tests/docker/versions/test_compose_up_files.py` checks what the real Compose makes of the files.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

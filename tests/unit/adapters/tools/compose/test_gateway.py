@@ -1,7 +1,5 @@
 """Tests what `weave compose-up` says about the defaults that a gateway bridge in use lacks."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.command_line import Failure

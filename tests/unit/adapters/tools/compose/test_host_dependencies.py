@@ -1,7 +1,5 @@
 """Tests the notes on connections between services that run through their host."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.compose import networks

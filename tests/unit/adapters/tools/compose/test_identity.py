@@ -1,7 +1,5 @@
 """Tests that `weave compose-up` knows hosts by their peer names. It runs on the first host of each network."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that `weave compose-up` deletes no container that has data outside its volumes."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.shared.command_line import Failure

@@ -1,7 +1,5 @@
 """Tests that `--undo` opens no port unasked."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a spread project sees the files that it would see on one host, or that `weave compose-up` refuses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

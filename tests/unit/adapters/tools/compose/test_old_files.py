@@ -1,7 +1,5 @@
 """Tests which override files count as a manual placement, and are therefore dropped from `COMPOSE_FILE`."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.compose.config import Fields

@@ -1,7 +1,5 @@
 """Tests `weave compose-override`, also with the installed Compose."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

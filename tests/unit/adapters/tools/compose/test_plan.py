@@ -1,7 +1,5 @@
 """Tests the decisions of `weave compose-up`. `tests/docker/versions/test_compose_up.py` runs them."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests when `weave compose-up --wait` takes a service for ready."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 import pytest

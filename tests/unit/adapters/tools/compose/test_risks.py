@@ -1,7 +1,5 @@
 """Tests what `weave compose-up` does only with `--force`. `tests/laws/test_compose_data_laws.py` combines the cases."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

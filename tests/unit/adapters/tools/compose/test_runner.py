@@ -1,7 +1,5 @@
 """Tests the steps of `weave compose-up` whose effect depends on how Compose is called."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests that a path which hangs delays `weave compose-up` only for a limited time."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 `tests/docker/versions/test_uninstall.py` runs it with Docker.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

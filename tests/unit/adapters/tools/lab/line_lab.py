@@ -1,7 +1,5 @@
 """A lab file with three hosts in a line."""
 
-from __future__ import annotations
-
 LINE = """
 [lab]
 name = "line"

@@ -1,7 +1,5 @@
 """Tests the argument handling of `weave lab`: invalid arguments are reported, and only the selected lab is affected."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests that a lab with Docker does not change how this machine filters its own bridges."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests parsing of `weave lab` files: the result is a validated topology, or an error with its location."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.lab.file import Container, Host, LabError, Link, load, parse

@@ -1,7 +1,5 @@
 """Tests the addresses and peer names of a lab's hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.lab.file import LabError, parse

@@ -1,7 +1,5 @@
 """Tests the names of a lab's namespaces, and the size of its token buckets."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.lab.kernel import Namespace, burst_bytes, parse_name

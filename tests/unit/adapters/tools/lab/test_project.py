@@ -1,7 +1,5 @@
 """Tests which directories and mounts `weave lab up --project` refuses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Weave Net's router on a fake host, from what was recorded of version 2.8.1."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

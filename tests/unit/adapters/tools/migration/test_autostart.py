@@ -1,7 +1,5 @@
 """Tests whether a migrated host would start the agent at boot."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Tests what `weave import` finds before it changes a host."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

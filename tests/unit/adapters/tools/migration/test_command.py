@@ -1,7 +1,5 @@
 """Tests the decisions of `weave import`, using output that was recorded from Weave Net 2.8.1."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests when `weave import --finish` may take over the addresses of other hosts."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

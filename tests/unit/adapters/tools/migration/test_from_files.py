@@ -1,7 +1,5 @@
 """Tests the migration of a host whose Weave Net is stopped, from its saved report."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

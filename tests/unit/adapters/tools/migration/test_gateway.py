@@ -1,7 +1,5 @@
 """Tests which routers the migration gateway dials, and how it is removed."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

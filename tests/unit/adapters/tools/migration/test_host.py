@@ -1,7 +1,5 @@
 """Tests the polling, the progress messages and the Docker requests that all steps of a migration share."""
 
-from __future__ import annotations
-
 import io
 import sys
 

@@ -1,7 +1,5 @@
 """Tests that the interfaces and addresses which `weave import` marks are recognised by the agent's driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

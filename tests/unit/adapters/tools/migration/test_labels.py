@@ -1,7 +1,5 @@
 """Tests that the labels of adopted containers reach the agent."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.migration import interfaces, labels

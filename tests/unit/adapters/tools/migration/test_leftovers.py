@@ -1,7 +1,5 @@
 """Tests what `weave import --clean` removes, and when it refuses."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

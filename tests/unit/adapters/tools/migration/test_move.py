@@ -1,7 +1,5 @@
 """Tests when `weave import` refuses to migrate a host, and how it completes an interrupted migration."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

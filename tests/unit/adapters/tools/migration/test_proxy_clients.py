@@ -1,7 +1,5 @@
 """Tests how `weave import` finds the clients of Weave Net's Docker proxy."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

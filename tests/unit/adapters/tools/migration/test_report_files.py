@@ -1,7 +1,5 @@
 """Tests parsing the output of Weave Net's `weave report` and `weave ps` for a migration."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

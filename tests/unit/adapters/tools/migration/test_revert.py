@@ -1,7 +1,5 @@
 """Tests when a host can go back to Weave Net, and what Weave Net gets back."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

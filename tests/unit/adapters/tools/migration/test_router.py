@@ -1,7 +1,5 @@
 """Tests how the container of Weave Net's router is found, reached and copied."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

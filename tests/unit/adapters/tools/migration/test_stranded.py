@@ -1,7 +1,5 @@
 """Tests which containers `weave import --revert` warns of."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.migration.stranded import find_warnings

@@ -1,7 +1,5 @@
 """Tests that the cutover of a migration cannot be interrupted, and that a killed one leaves no agent behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

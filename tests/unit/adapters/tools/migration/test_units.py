@@ -1,7 +1,5 @@
 """Tests how `weave import` finds the systemd units that call Weave Net's script."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.migration import units

@@ -7,8 +7,6 @@ possible reason. Some of their containers exit, and the host then loses its disk
 and republishes them.
 """
 
-from __future__ import annotations
-
 import json
 
 from core.events import ContainerGone

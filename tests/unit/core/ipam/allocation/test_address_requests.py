@@ -1,7 +1,5 @@
 """Tests the IPAM API: which requests to allocate, claim and free addresses are accepted."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.config import Config

@@ -1,7 +1,5 @@
 """Tests the IP address allocator: allocating and releasing addresses, and the requests that wait for them."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

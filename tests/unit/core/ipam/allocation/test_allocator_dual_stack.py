@@ -1,7 +1,5 @@
 """Tests dual-stack allocation: IPv4 and IPv6 addresses are assigned together, but blocks are granted per family."""
 
-from __future__ import annotations
-
 from core.events import Lookup
 from tests.laws.ipam_cluster import Cluster, Host
 

@@ -1,7 +1,5 @@
 """Tests that addresses left by exited containers or agents stay reserved for a while, and are then released."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

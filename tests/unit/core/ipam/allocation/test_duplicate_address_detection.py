@@ -1,7 +1,5 @@
 """Tests that allocation skips an address that a foreign device uses, and that a claim of it is rejected."""
 
-from __future__ import annotations
-
 from core.events import AddressesProbed
 from core.facts.types import AttachmentRecord, put
 from core.ipam.allocation import duplicate_address_detection

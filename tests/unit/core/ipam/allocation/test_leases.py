@@ -1,7 +1,5 @@
 """Tests that the host's incrementally updated address leases equal those rebuilt from the replicated state."""
 
-from __future__ import annotations
-
 import random
 
 from core.context import Context

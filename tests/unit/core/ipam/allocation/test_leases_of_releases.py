@@ -1,7 +1,5 @@
 """Tests that this version and 0.1.0 can read each other's address leases, and interpret them in the same way."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

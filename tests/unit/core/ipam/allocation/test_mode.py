@@ -1,7 +1,5 @@
 """Tests the allocator's modes against the rules that keep addresses unique."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from core.ipam.allocation.mode import PERMISSIONS, Mode, mode_of

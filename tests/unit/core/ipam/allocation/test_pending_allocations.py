@@ -1,7 +1,5 @@
 """Tests the explanation that is reported for a pending address request."""
 
-from __future__ import annotations
-
 from core.facts.causes import reason_of
 from core.facts.keys import ring_key, takeover_key
 from core.facts.types import RingClaim, TakeoverRecord, put

@@ -1,7 +1,5 @@
 """Tests that long-pending address requests are logged, and that they fail on a host that its peers reject."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.config import SeedMode

@@ -1,7 +1,5 @@
 """Tests that clients can tell why an address request is pending from the status report."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.ipam.allocation.pending_reasons import Obstacle, obstacle_of

@@ -1,7 +1,5 @@
 """Tests that a host that has lost its disk recovers its addresses."""
 
-from __future__ import annotations
-
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.types import address_of, cidr_of

@@ -1,7 +1,5 @@
 """Sends `weave rmpeer` requests to the hosts of a small model cluster."""
 
-from __future__ import annotations
-
 from core.events import RemovePeers
 from tests.laws.ipam_cluster import Cluster, Host
 

@@ -1,7 +1,5 @@
 """Tests that `weave reset` transfers all of a host's address blocks to a successor, without losing a pending grant."""
 
-from __future__ import annotations
-
 from core.config import SeedMode
 from core.events import Leave
 from core.facts.types import AttachmentRecord, HomeRecord, put

@@ -1,7 +1,5 @@
 """Tests the transfer of an ephemeral host's free addresses at shutdown."""
 
-from __future__ import annotations
-
 from core.effects import Refusal
 from core.events import HandBack
 from core.facts.keys import ephemeral_key

@@ -1,7 +1,5 @@
 """Tests which peers must agree to a takeover."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.config import WEAVE_NET

@@ -1,7 +1,5 @@
 """Tests taking over the address blocks of dead peers (`weave rmpeer`)."""
 
-from __future__ import annotations
-
 from core.config import SeedMode
 from core.events import ContainerGone
 from core.facts.keys import fence_key, node_key

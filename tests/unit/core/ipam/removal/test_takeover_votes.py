@@ -1,7 +1,5 @@
 """Tests `weave rmpeer` in large networks, where the takeover waits until every host has responded once."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.types import FenceRecord, TakeoverRecord, put

@@ -1,7 +1,5 @@
 """Tests the warning against removing a peer that has been unreachable only briefly."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import Started

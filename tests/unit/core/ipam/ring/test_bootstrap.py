@@ -1,7 +1,5 @@
 """Tests how hosts agree on the initial division of the IP range (the ring)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.config import SeedMode

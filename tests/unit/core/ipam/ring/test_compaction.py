@@ -1,7 +1,5 @@
 """Tests which claims a host merges when it has many."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import ring_key

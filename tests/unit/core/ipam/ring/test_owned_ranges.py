@@ -1,7 +1,5 @@
 """Tests which address blocks a host may allocate from: those that it owns, minus those that it has given away."""
 
-from __future__ import annotations
-
 from core.facts.keys import ring_key
 from core.facts.types import NOBODY, RingClaim, put
 from core.ipam.allocation.allocator import RingParts

@@ -1,7 +1,5 @@
 """Tests how the ownership of address blocks (the ring) is computed from the hosts' claims."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.types import RingClaim

@@ -1,7 +1,5 @@
 """Tests hosts that were launched with different IP ranges, or with different initial divisions of one range."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.config import SeedMode

@@ -1,7 +1,5 @@
 """Tests how a host serves other hosts' requests for address space."""
 
-from __future__ import annotations
-
 from core.facts.types import RingClaim
 from core.ipam.ring.space_requests import AGAIN_MS
 from core.protocol.messages import SpaceAsk

@@ -1,7 +1,5 @@
 """Tests how a host requests address space from one owner after another."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """A replica with a password and a host key, on which tests run the commands of the network lock."""
 
-from __future__ import annotations
-
 from core.effects import Answer, Effect, Ok
 from core.events import Command, CommandReceived, LinkUp, LockNetwork
 from core.facts.keys import home_key, host_key_key, peer_key

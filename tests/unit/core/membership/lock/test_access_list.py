@@ -1,7 +1,5 @@
 """Tests which host keys the access list excludes. `tests/sim/test_lock.py` tests whole networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.context import Context

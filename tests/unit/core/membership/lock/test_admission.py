@@ -1,7 +1,5 @@
 """Tests what a locked host sends to a new connection. `tests/sim/test_lock.py` tests whole networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Effect, Hangup, Send

@@ -1,7 +1,5 @@
 """Tests whom a locked host admits and disconnects, and what it saves and publishes about that."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

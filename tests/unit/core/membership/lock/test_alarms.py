@@ -1,7 +1,5 @@
 """Tests the alarms about host keys."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.types import HostKeyRecord

@@ -1,7 +1,5 @@
 """Tests the responses of `weave lock` and `weave invite`. `tests/sim/test_lock.py` tests their effect on a network."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import CancelInvitation, CreateInvitation, LinkUp, ListInvitations, LockNetwork, RevokeHost

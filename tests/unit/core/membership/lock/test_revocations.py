@@ -1,7 +1,5 @@
 """Tests what `weave revoke` and `weave invite` refuse, and what they report about other hosts."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Answer

@@ -1,7 +1,5 @@
 """Tests which locks are in force, given the entries of the access list."""
 
-from __future__ import annotations
-
 from core.facts.keys import access_key
 from core.membership.lock.saved_state import CANCELLED, LOCKED, REVOKED, UNLOCKED, locks_in
 

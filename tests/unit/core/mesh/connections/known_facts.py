@@ -1,7 +1,5 @@
 """A context of the host `A` that has received some facts."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """Helpers for tests of the sessions between a replica and its peers."""
 
-from __future__ import annotations
-
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.types import PeerName

@@ -1,7 +1,5 @@
 """Tests how connection targets are stored, and when they are dialled after a restart."""
 
-from __future__ import annotations
-
 import zlib
 
 import pytest

@@ -3,8 +3,6 @@
 Each case changes one thing in a network in which this host has dialled a server in public, and has no link to a member.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

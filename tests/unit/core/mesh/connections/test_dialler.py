@@ -1,7 +1,5 @@
 """Tests reconnecting to lost peers: retries back off, but happen at once when gossip shows that a peer is alive."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

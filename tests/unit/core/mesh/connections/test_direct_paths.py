@@ -1,7 +1,5 @@
 """Tests which traffic opens a direct path, and when the path is closed."""
 
-from __future__ import annotations
-
 from core.mesh.connections.direct_paths import BUSY_MS, IDLE_MS, DirectPaths
 from core.types import Instant, PeerName
 from tests.unit.core.contexts import context_of

@@ -1,7 +1,5 @@
 """Tests how two hosts with the same peer name are refused and reported."""
 
-from __future__ import annotations
-
 from core.attach.attachments import TIMER
 from core.effects import Answer, Hangup
 from core.mesh.connections.duplicate_peers import DISPUTE_MS, RESERVED_MS

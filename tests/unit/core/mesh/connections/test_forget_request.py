@@ -1,7 +1,5 @@
 """Tests which targets `weave forget` removes, and what it reports."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import Connect, Forget

@@ -1,7 +1,5 @@
 """Tests when members are dialled, and who may respond. `tests/sim/test_shared_subnets.py` tests whole sites."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.context import Context

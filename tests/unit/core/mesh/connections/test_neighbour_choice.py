@@ -1,7 +1,5 @@
 """Tests the choice of neighbours in a network that is too large for a full mesh."""
 
-from __future__ import annotations
-
 import random
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Tests which facts prove that a neighbour is too old. `tests/sim` runs the code of old releases."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.connections.oldest_peer import OldPeers

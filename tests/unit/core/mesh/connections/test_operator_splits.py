@@ -1,7 +1,5 @@
 """Tests which hosts `weave forget` separates. `tests/sim/test_separation.py` adds restarts and restores."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import link_key

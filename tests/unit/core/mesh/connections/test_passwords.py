@@ -1,7 +1,5 @@
 """Tests which password two hosts agree on while the network's password is being changed."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.connections.passwords import Keys, acceptor_key, attempts

@@ -1,7 +1,5 @@
 """Tests which addresses count as public."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.connections.peer_locations import is_public

@@ -1,7 +1,5 @@
 """Tests the rows of the rule for unencrypted connections. `tests/sim/test_closed_by_default.py` tests its effects."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that a host without a password gives neither strangers nor former members any influence."""
 
-from __future__ import annotations
-
 from core.facts.keys import home_key
 from core.facts.types import HomeRecord, gone, put
 from core.mesh.connections.plaintext_rule import PlaintextRule

@@ -1,7 +1,5 @@
 """Tests which addresses of members a host remembers, and when it dials them."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.context import Context

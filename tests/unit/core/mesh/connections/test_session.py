@@ -1,7 +1,5 @@
 """Tests the limit on the number of connections of a host."""
 
-from __future__ import annotations
-
 from core.effects import Hangup
 from tests.unit.core.playbook import Playbook, config, of
 

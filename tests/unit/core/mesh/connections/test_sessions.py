@@ -1,7 +1,5 @@
 """Tests peer sessions: the Hello exchange, tie-breaking between duplicate connections, and detecting a lost peer."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Dial, Effect, Hangup, Send, SetTimer

@@ -1,7 +1,5 @@
 """Tests how hosts are divided into sides, and how sides join. Each letter is a host."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.connections.sides import Groups, Pair, Peers, Sides, divided, joined, separated_from

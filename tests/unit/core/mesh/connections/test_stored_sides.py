@@ -1,7 +1,5 @@
 """Tests which of several separations is in force."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import separation_key

@@ -1,7 +1,5 @@
 """Tests which peers are at the targets of a host, and which count as retired."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.keys import home_key, last_addresses_key, retired_key, target_key

@@ -1,7 +1,5 @@
 """Tests which password changes need a detour. `tests/sim/test_password_change.py` tests that none loses a frame."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """Tests the tunnels, next hops and broadcast trees that a host wants in its kernel."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.kernel.objects import (

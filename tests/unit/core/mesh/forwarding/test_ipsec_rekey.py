@@ -1,7 +1,5 @@
 """Tests IPsec (ESP) keys for VXLAN: they are offered only once installed, rotated without a gap, and never reused."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

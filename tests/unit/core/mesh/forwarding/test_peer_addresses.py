@@ -1,7 +1,5 @@
 """Tests which underlay addresses containers are blocked from."""
 
-from __future__ import annotations
-
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord, gone
 from core.mesh.forwarding.peer_addresses import ADDRESSES_MAX, PeerAddresses

@@ -1,7 +1,5 @@
 """Tests gossip between neighbours: each record is sent once, announced about once, and recovered later if missed."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.effects import Effect, Send, SetTimer

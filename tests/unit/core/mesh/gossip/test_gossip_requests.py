@@ -1,7 +1,5 @@
 """Tests which neighbour a host requests new gossip records from, and when it falls back to another."""
 
-from __future__ import annotations
-
 from core.mesh.gossip.gossip_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.types import LinkId
 from crdt.fact import Origin

@@ -1,7 +1,5 @@
 """Tests the forwarding of control messages between hosts that are not neighbours."""
 
-from __future__ import annotations
-
 from core.effects import Send
 from core.events import LinkDown
 from core.facts.keys import link_key, peer_key

@@ -1,7 +1,5 @@
 """Tests after how long a held link is bypassed."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.routing.held_links import DIRECT_MS, LAST_MS, RELAY_MS, bypass_delay_ms

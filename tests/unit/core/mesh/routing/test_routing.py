@@ -1,7 +1,5 @@
 """Tests how ties between routes are broken. `tests/laws/test_routing_laws.py` has the laws of routing."""
 
-from __future__ import annotations
-
 from core.mesh.routing.routing import Graph, next_hops, possible_next_hops, trees
 from core.mesh.routing.stalled_neighbours import Fallback
 

@@ -1,7 +1,5 @@
 """Tests short IDs, which identify hosts in VXLAN headers: each host picks one, and the lower peer name wins a tie."""
 
-from __future__ import annotations
-
 import random
 
 from core.context import Context

@@ -1,7 +1,5 @@
 """Tests when the topology graph is recomputed: eagerly on hosts that need it, and lazily on hosts that only gossip."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

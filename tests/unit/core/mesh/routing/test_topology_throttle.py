@@ -1,7 +1,5 @@
 """Tests the hold time between route computations."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.routing.topology_throttle import Throttle

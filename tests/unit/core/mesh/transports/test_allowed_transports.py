@@ -1,7 +1,5 @@
 """Tests which transports two hosts may use, and whether their frames must be encrypted."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import LinkUp

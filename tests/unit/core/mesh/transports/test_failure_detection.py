@@ -1,7 +1,5 @@
 """Tests how quickly probes detect the failure and recovery of a lossy path, in simulated time."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests on which links a cluster's generated password leaves data unencrypted."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.connections.session import Session

@@ -1,7 +1,5 @@
 """Tests the round-trip time and the loss that two meters derive from the stamps of their probes, in virtual time."""
 
-from __future__ import annotations
-
 import heapq
 import random
 

@@ -1,7 +1,5 @@
 """Tests which of a host's links are published as facts."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

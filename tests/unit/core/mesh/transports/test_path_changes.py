@@ -1,7 +1,5 @@
 """Tests which changes of the path to a peer are counted. `tests/sim/test_outage_trace.py` tests whole networks."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.context import FixedNetwork

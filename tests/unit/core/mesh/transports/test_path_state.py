@@ -1,7 +1,5 @@
 """Tests the rules that the transition tables of transports and probers must follow."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.mesh.transports.path_state import (

@@ -1,7 +1,5 @@
 """Tests transport selection for a neighbour, when its link counts as established, and the reported status."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.effects import Persist, SetTimer

@@ -1,7 +1,5 @@
 """Tests which transports count as up, and for how long, while either end's probe process is dead, hung or starting."""
 
-from __future__ import annotations
-
 from core.effects import SetTimer
 from core.events import KernelDumped
 from core.kernel.objects import FASTDP, SLEEVE, Tunnel

@@ -1,7 +1,5 @@
 """Tests that the container MTU follows the smallest underlay MTU of all hosts."""
 
-from __future__ import annotations
-
 from core.events import AttachRequested, UnderlayChanged
 from core.facts.keys import link_key, peer_key, underlay_key
 from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord, put

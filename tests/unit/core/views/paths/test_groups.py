@@ -3,8 +3,6 @@
 The report judges one member of a group for all. If it overlooks a difference, it can print a false all-clear.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import fields, replace
 

@@ -1,7 +1,5 @@
 """Tests `weave why` for an outside client of an export."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

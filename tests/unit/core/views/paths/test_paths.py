@@ -1,7 +1,5 @@
 """Tests how the model pairs the interfaces of two ends, and that it judges every replica of a target."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.description import PAUSED

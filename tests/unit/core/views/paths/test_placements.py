@@ -1,7 +1,5 @@
 """Tests `weave why` for containers on Docker's own bridges, with a network mode, or on internal networks."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests `weave why` on the paths through Docker's bridges, published ports and a container's own host."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from unittest.mock import patch
 

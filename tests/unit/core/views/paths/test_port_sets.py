@@ -1,7 +1,5 @@
 """Tests the edges of sets of ports."""
 
-from __future__ import annotations
-
 from core.policy.model import PROTOCOLS
 from core.types import PORT_MAX
 from core.views.paths.port_sets import WITHOUT_PORTS, PortRange, port_set, ports_text

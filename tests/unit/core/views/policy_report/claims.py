@@ -1,7 +1,5 @@
 """Reads what a line of the policy report claims."""
 
-from __future__ import annotations
-
 from core.views.policy_report.changes import Change, Extent, Kind
 
 

@@ -1,7 +1,5 @@
 """The Compose project `shop` on two hosts, and policies for it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

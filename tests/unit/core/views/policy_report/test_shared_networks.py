@@ -1,7 +1,5 @@
 """Tests that `weave why`, the policy report and the web UI agree on which containers share a network."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.containers.description import PAUSED

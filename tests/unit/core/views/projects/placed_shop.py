@@ -1,7 +1,5 @@
 """The project `shop` on two connected agents: `db` is placed at home, and `web` on the server."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests the cost of judging a project by counting function calls, which do not depend on the machine's speed."""
 
-from __future__ import annotations
-
 import cProfile
 
 from core.facts.keys import project_key

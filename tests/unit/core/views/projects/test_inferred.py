@@ -1,7 +1,5 @@
 """Tests the problems of Compose projects that only the facts of several hosts show."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests which placement the view of projects advises, and that it shows half a release."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.command.ls_tables import project_table

@@ -1,7 +1,5 @@
 """Tests which declarations of a project count after one of its hosts was reinstalled."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.compose.claims import DataClaim

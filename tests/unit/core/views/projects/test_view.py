@@ -1,7 +1,5 @@
 """Tests the comparison of what two agents have declared about a project with the containers that they run."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

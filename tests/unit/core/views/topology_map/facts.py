@@ -1,7 +1,5 @@
 """Sample replicated state for topology map tests: the local host ann, its neighbour bob, and cat behind bob."""
 
-from __future__ import annotations
-
 import random
 
 from core.config import Config, SeedMode

@@ -1,7 +1,5 @@
 """The project `shop` on two agents, with the topology map that its server draws."""
 
-from __future__ import annotations
-
 from core.events import CommandReceived, Leave, RemovePeers, ServiceSet
 from core.types import Instant, RequestId
 from core.views.topology_map.snapshot import Picture

@@ -1,7 +1,5 @@
 """Tests building the web UI's topology map from the agent's status and replicated state."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

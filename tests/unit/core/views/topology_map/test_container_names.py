@@ -1,7 +1,5 @@
 """Tests that the topology map labels containers with readable names, never with hashes."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.facts.causes import reason_of

@@ -1,7 +1,5 @@
 """Tests the text that describes the changes between two topology maps."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

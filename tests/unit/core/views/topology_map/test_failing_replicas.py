@@ -1,7 +1,5 @@
 """Tests which replicas without an interface stay on the topology map."""
 
-from __future__ import annotations
-
 from tests.unit.core.views.topology_map.mapped_shop import MappedShop
 
 

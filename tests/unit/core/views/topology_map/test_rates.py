@@ -1,7 +1,5 @@
 """Tests the topology map's per-link traffic rates, computed from the counters of the peers behind each link."""
 
-from __future__ import annotations
-
 from core.types import ShortId
 from core.views.topology_map.rates import rates
 from core.views.topology_map.snapshot import link_id

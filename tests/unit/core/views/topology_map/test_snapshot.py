@@ -1,7 +1,5 @@
 """Tests the diff between two snapshots of the topology map."""
 
-from __future__ import annotations
-
 from core.views.topology_map.snapshot import differences
 
 

@@ -1,7 +1,5 @@
 """The fixtures that the tests in this directory share."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.laws.ipam_cluster import Cluster

@@ -1,7 +1,5 @@
 """Helpers that run `weave why` on the hosts of a model cluster."""
 
-from __future__ import annotations
-
 import random
 
 from core.facts.keys import link_key

@@ -1,7 +1,5 @@
 """Tests that `weave why` names the hosts that applied and removed policies, services and invitations."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

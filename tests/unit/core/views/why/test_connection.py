@@ -1,7 +1,5 @@
 """Tests that `weave why web db:6379`, on the client's host, names the cause of each usual failure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests how `weave why` explains a DNS name."""
 
-from __future__ import annotations
-
 from core.facts.causes import reason_of
 from core.facts.keys import link_key
 from core.facts.types import (

@@ -1,7 +1,5 @@
 """Tests how `weave why` explains whether a Docker container is listed for reverse proxies."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.views.container_findings import unshared_labels

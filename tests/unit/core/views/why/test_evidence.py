@@ -1,7 +1,5 @@
 """Tests the facts from which `weave why` builds its explanations."""
 
-from __future__ import annotations
-
 from core.facts.causes import reason_of
 from core.facts.types import (
     AddressRecord,

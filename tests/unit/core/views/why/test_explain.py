@@ -1,7 +1,5 @@
 """Tests the explanations of `weave why`, using records that real IP allocators wrote."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import RemovePeers

@@ -1,7 +1,5 @@
 """Tests how `weave why` explains a host."""
 
-from __future__ import annotations
-
 from core.views.why.history import HistoryFact
 from tests.laws.ipam_cluster import Cluster
 from tests.unit.core.views.why.explanations import lines, why

@@ -1,7 +1,5 @@
 """Tests that `weave why shop` names the cause of an outage, or else the commands that can show it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Tests how `weave why` explains a service."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from core.facts.keys import attachment_key, endpoint_key, joined_key, link_key, service_key

@@ -1,7 +1,5 @@
 """Tests the commands that the doctor advises. `tests/kernel/checks` runs them against real firewalls."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.checks.host_firewall import iptables_parser, nftables_parser, paths

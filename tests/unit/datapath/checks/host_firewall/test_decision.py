@@ -1,7 +1,5 @@
 """Tests how the evaluator follows a packet through chains. `tests/kernel/checks` compares it with real packets."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.checks.host_firewall.decision import Answer, Decision, decide

@@ -1,7 +1,5 @@
 """Tests which echoes prove that a path carries full-size frames."""
 
-from __future__ import annotations
-
 from datapath.sleeve.probes.full_size import FullSizeCheck
 
 

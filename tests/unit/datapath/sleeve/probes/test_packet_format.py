@@ -1,7 +1,5 @@
 """Tests that probes sent through VXLAN are accepted only if they are authentic and complete."""
 
-from __future__ import annotations
-
 import random
 
 from datapath.sleeve.probes import packet_format

@@ -1,7 +1,5 @@
 """Tests detecting which neighbours have active traffic, using the packet counters of a fake kernel."""
 
-from __future__ import annotations
-
 import pytest
 
 from datapath.sleeve.control import SetTunnel

@@ -1,7 +1,5 @@
 """Parses the SVG of a simulation timeline, so that tests can check the positions of its elements."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

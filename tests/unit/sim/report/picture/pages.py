@@ -1,7 +1,5 @@
 """The HTML timelines of the sample runs, which are rendered once for all tests."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache

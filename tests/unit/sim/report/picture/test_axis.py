@@ -1,7 +1,5 @@
 """Tests the time axis of a simulation timeline: ordering, scale, collapsed idle periods, and wrapping into rows."""
 
-from __future__ import annotations
-
 import random
 from itertools import pairwise
 

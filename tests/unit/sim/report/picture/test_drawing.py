@@ -1,7 +1,5 @@
 """Tests which part of a run a timeline shows, and its SVG file."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

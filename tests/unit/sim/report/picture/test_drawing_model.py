@@ -1,7 +1,5 @@
 """Tests the contents of a simulation timeline before layout: host downtime, partitions and captioned events."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

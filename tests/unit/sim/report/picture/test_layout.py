@@ -1,7 +1,5 @@
 """Tests that the captions of a simulation timeline never overlap each other or each other's leader lines."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests the legend of a simulation timeline."""
 
-from __future__ import annotations
-
 from sim.report.picture.drawing import sheet_of
 from sim.report.picture.legend import ROW, legend
 from tests.unit.sim.stories import partition_log

@@ -1,7 +1,5 @@
 """Tests the arrows for messages in a simulation timeline."""
 
-from __future__ import annotations
-
 from tests.unit.sim.report.picture.drawings import area, captions, root, strips, with_class
 from tests.unit.sim.report.picture.pages import ALL_LOGS, LogFactory, page_of
 

@@ -3,8 +3,6 @@
 `tests/sim/test_determinism.py` tests that it is reproducible.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests what one row of a simulation timeline shows."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Tests the CSS of a simulation timeline."""
 
-from __future__ import annotations
-
 import re
 
 from sim.report.picture.drawing import svg_file

@@ -1,7 +1,5 @@
 """Tests the helpers that generate SVG elements and estimate the width of text."""
 
-from __future__ import annotations
-
 import pytest
 
 from sim.report.picture.svg import BOLD, fitted, text_width, wrapped

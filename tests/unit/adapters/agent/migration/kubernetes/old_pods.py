@@ -1,7 +1,5 @@
 """Sample pods of a node that runs Weave Net."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from core.membership.migration import OldInterface

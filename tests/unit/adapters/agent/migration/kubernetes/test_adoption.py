@@ -1,7 +1,5 @@
 """Tests that the pods of Weave Net stay blocked until they are protected, and that the last steps are retried."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

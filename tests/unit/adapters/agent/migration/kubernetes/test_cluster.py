@@ -1,7 +1,5 @@
 """Tests how a node reads and reports its phase of the migration through the API server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

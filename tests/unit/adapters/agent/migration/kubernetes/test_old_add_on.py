@@ -1,7 +1,5 @@
 """Tests how a node finds Weave Net's router, and replaces its CNI plugin."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Tests that the migration gateway's uplink is maintained until the migration is finished."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Tests the watch of the pods on nodes that still run Weave Net."""
 
-from __future__ import annotations
-
 import asyncio
 
 from adapters.agent.kubernetes.api_client import ApiClient

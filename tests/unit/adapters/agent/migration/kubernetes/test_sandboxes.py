@@ -1,7 +1,5 @@
 """Tests how each of Weave Net's interfaces is matched with its pod."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Tests the file with a node's migration state."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

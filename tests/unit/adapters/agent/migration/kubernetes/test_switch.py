@@ -1,7 +1,5 @@
 """Tests how the agent of a node resumes from its saved migration state."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

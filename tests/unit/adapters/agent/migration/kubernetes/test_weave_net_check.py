@@ -1,7 +1,5 @@
 """An agent does not start in a cluster that runs Weave Net, unless a migration is in progress."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

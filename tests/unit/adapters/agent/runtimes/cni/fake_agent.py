@@ -1,7 +1,5 @@
 """Runs the CNI plugin and its connector against a fake agent."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Tests that the committed CNI binary matches its source, is statically linked, and forwards requests unchanged."""
 
-from __future__ import annotations
-
 import json
 import platform
 import shutil

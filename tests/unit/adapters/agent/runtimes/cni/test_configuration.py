@@ -1,7 +1,5 @@
 """Tests parsing of the CNI network configuration: Weave Net's keys, the CNI conventions, and invalid values."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Tests installing and removing the CNI plugin and its network configuration."""
 
-from __future__ import annotations
-
 import json
 import os
 import platform

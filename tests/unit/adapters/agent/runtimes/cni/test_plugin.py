@@ -1,7 +1,5 @@
 """Tests the CNI plugin's requests to the agent, their order, and its errors when they fail."""
 
-from __future__ import annotations
-
 import pytest
 
 from core.events import AttachRequested, DetachRequested

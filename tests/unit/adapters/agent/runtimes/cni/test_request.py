@@ -1,7 +1,5 @@
 """Tests the parsing of a CNI invocation, and the error codes for invalid ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.runtimes.cni.request import BAD_JSON, BAD_VARIABLE, INCOMPATIBLE, Call, CniError, parse

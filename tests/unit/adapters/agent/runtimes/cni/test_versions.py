@@ -1,7 +1,5 @@
 """Tests the format of CNI results and errors for every version of the CNI specification."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.runtimes.cni.versions import SUPPORTED, Interface, Result, error_text, is_known, result_text

@@ -1,7 +1,5 @@
 """A stand-in for the nftables table that holds the ports of starting containers."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from core.policy.coverage import CoveredStart

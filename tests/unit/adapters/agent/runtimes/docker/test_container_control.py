@@ -1,7 +1,5 @@
 """Tests how the agent stops a container that may not run."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.runtimes.docker.container_control import ContainerControl

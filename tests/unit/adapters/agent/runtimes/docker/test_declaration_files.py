@@ -1,7 +1,5 @@
 """Tests how the agent reads what `weave compose-up` has declared."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

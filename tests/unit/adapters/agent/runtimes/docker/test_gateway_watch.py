@@ -1,7 +1,5 @@
 """Tests the job that runs the guard of Docker's gateway bridge: its alarms, and what it asks Docker."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

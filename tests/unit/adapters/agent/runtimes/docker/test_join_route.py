@@ -1,7 +1,5 @@
 """Tests how the agent learns of containers on the plugin's networks: from the plugin's request, and from Docker."""
 
-from __future__ import annotations
-
 import errno
 import json
 from pathlib import Path

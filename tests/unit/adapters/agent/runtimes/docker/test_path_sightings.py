@@ -1,7 +1,5 @@
 """Tests how the agent describes real paths, and which mounts of a container it takes for data."""
 
-from __future__ import annotations
-
 import json
 import os
 import stat

@@ -1,7 +1,5 @@
 """Tests what the agent reports to the Docker plugin about endpoints, and about services on other hosts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tests which mounts of a container the start rule gets to judge."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.agent.runtimes.docker.start_evidence import StartEvidence

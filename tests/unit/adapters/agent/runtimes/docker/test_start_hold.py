@@ -1,7 +1,5 @@
 """Tests when the hold on the ports of starting containers begins and ends."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import Sequence

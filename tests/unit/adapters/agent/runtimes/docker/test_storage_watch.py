@@ -1,7 +1,5 @@
 """Tests what the agent reports about claimed volumes and paths."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

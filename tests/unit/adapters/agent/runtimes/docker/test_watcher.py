@@ -1,7 +1,5 @@
 """Tests how the agent's watcher turns Docker's events and files into events for the state machine."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Runs the netavark plugin against a fake agent, with requests as Podman writes them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

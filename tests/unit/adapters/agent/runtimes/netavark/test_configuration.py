@@ -1,7 +1,5 @@
 """Tests the parsing of Podman's networks, and of the settings of their containers."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.adapters.agent.runtimes.netavark.fake_agent import ID, NETNS, NETWORK, OPTIONS, WWW, Agent

@@ -1,7 +1,5 @@
 """Tests installing and removing the netavark plugin and its Podman network."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

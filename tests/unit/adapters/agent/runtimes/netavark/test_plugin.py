@@ -1,7 +1,5 @@
 """Tests the plugin for netavark, Podman's network backend: its requests to the agent and its responses."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.unit.adapters.agent.runtimes.netavark.fake_agent import GATEWAY, ID, NETNS, NETWORK, WWW, Agent

@@ -1,7 +1,5 @@
 """Tests reading a container's `--dns` servers from the database that the calling Podman has open."""
 
-from __future__ import annotations
-
 import contextlib
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """Tests the ports that `podman run -p` publishes."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

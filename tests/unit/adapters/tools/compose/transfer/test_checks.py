@@ -1,7 +1,5 @@
 """What both hosts of a transfer decide before a service stops. It moves from `a` to `b`."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import dataclass, replace
 

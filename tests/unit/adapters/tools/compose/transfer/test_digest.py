@@ -1,7 +1,5 @@
 """Which differences between two directories their digests show."""
 
-from __future__ import annotations
-
 import io
 import tarfile
 

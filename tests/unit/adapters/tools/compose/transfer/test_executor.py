@@ -1,7 +1,5 @@
 """How the source notices that a stopped service, or anything else, may have written to the data during a move."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

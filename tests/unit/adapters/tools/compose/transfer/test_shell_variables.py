@@ -1,7 +1,5 @@
 """Tests the search for the shell's variables that a project uses."""
 
-from __future__ import annotations
-
 import pytest
 
 from adapters.tools.compose.transfer.shell_variables import _bisect
