@@ -21,7 +21,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 from urllib.error import URLError
 from urllib.request import urlopen
 
@@ -52,7 +51,6 @@ from crdt.fact import Delta, Origin
 from crdt.store import Joined
 from tests.support.browser import Browser
 
-T = TypeVar("T")
 CHANGE_S = 1.0
 SPAN_S = sized(10.0, smallest=1.0)
 START_TIMEOUT_S = 30.0
@@ -163,7 +161,7 @@ class _NoKernel:
 
     history_error = ""
 
-    async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
+    async def run_on_kernel_thread[T](self, work: Callable[[], T]) -> T:
         """Run the function on the calling thread."""
         return work()
 

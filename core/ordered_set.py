@@ -5,12 +5,9 @@ of the simulator differ.
 """
 
 from collections.abc import Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-class OrderedSet(dict[T, None]):
+class OrderedSet[T](dict[T, None]):
     """A mutable set in insertion order. Adding an item again keeps its position, and equality ignores the order.
 
     The items are the keys of a dictionary, so that `in`, `len` and iteration run in C.

@@ -6,14 +6,12 @@ without coordination (`core/ipam`).
 """
 
 from collections.abc import Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from sortedcontainers import SortedDict
 
-V = TypeVar("V")
 
-
-class IntervalMap(Generic[V]):
+class IntervalMap[V]:
     """Values by range. An assignment costs O(log n + ranges it touches)."""
 
     __slots__ = ("_runs",)

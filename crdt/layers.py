@@ -7,18 +7,15 @@ be removed again. The result does not depend on the order of changes.
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from sortedcontainers import SortedDict
-
-T = TypeVar("T")
 
 Rank = tuple[int, int, str]
 """The sort key of layers. Its last element is the name of the group."""
 
 
 @dataclass(frozen=True, slots=True)
-class Layer(Generic[T]):
+class Layer[T]:
     """One item that covers a range."""
 
     rank: Rank
@@ -28,7 +25,7 @@ class Layer(Generic[T]):
     """What the caller stores with the layer."""
 
 
-class Layers(Generic[T]):
+class Layers[T]:
     """Stacks of layers by range; a change costs O(log n + layers there) for each range that it touches."""
 
     def __init__(self) -> None:
@@ -156,9 +153,9 @@ def _until(parts: Iterator[tuple[int, int]], hi: int) -> Iterator[tuple[int, int
         yield start, end
 
 
-def _order(layer: Layer[T]) -> tuple[Rank, tuple[object, ...]]:
+def _order[T](layer: Layer[T]) -> tuple[Rank, tuple[object, ...]]:
     return layer.rank, layer.order
 
 
-def _lo(piece: tuple[int, int, tuple[Layer[T], ...]]) -> int:
+def _lo[T](piece: tuple[int, int, tuple[Layer[T], ...]]) -> int:
     return piece[0]

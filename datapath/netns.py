@@ -12,13 +12,11 @@ import os
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 NS_GET_NSTYPE, CLONE_NEWNET = 0xB703, 0x40000000
 """Source: linux/nsfs.h, linux/sched.h."""
 OWN = "/proc/thread-self/ns/net"
 
-T = TypeVar("T")
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -55,7 +53,7 @@ def is_own(fd: int) -> bool:
     return os.path.samestat(os.fstat(fd), os.stat(OWN))
 
 
-def run_in(path: str, action: Callable[[], T]) -> T:
+def run_in[T](path: str, action: Callable[[], T]) -> T:
     """Return the result of `action` in the namespace at a path.
 
     Raises: OSError if it cannot be entered, as `opened`, and whatever `action` raises.

@@ -11,7 +11,7 @@ Files may be edited by hand or come from other versions, so every field is valid
 import json
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import fields, is_dataclass, replace
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 from core.formats.parse_errors import parse_error_text
 from core.formats.serialization import PlainError, codec_of, shown
@@ -27,7 +27,6 @@ HOSTS_MAX = 4096
 STEPS_MAX = 1_000_000
 PURGE_MIN_MS = 1_000
 NICKNAMES_SHOWN = 16
-T = TypeVar("T")
 _KINDS = {**ACTIONS, **{step_name(kind): kind for kind in ACTIONS.values()}}
 """The actions, by their former and their current names."""
 
@@ -263,7 +262,7 @@ def _hosts_text(nicknames: Sequence[object]) -> str:
     return f"a host from 0 to {len(nicknames) - 1} or a nickname ({shown_names})"
 
 
-def _read(kind: type[T], value: object, path: str = "") -> T:
+def _read[T](kind: type[T], value: object, path: str = "") -> T:
     """Convert parsed JSON to a type. `path` is the path of the value in the file. Raises: ScenarioError."""
     try:
         result: T = codec_of(cast(type, kind)).typed(value)

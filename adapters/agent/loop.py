@@ -16,7 +16,7 @@ import asyncio
 import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from adapters.agent.kernel.kernel_thread import Driver, KernelThread
 from adapters.agent.part import AgentPart
@@ -29,7 +29,6 @@ from core.health.diagnostic import ReportedProblem
 from core.log_level import WriteLog
 from core.types import Instant, Ticket
 
-T = TypeVar("T")
 CORE = ("core.", "crdt.")
 """The packages of the replica. Its state may be inconsistent after an exception in them, whoever has called them."""
 ESSENTIAL = ("adapters.agent.mesh.", "adapters.agent.storage.journal.", "adapters.agent.watchers.sleeve_watch.")
@@ -125,7 +124,7 @@ class Loop:
         finally:
             del self._waiters[waiter]
 
-    async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
+    async def run_on_kernel_thread[T](self, work: Callable[[], T]) -> T:
         """Run `work` on the kernel thread, after the work that is already queued. Raises: what `work` raises."""
         return await self._kernel.run(work)
 

@@ -7,18 +7,16 @@ so the loop stops here, and unwinds when the waiting query expires.
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from adapters.dns_server.wire import HEADER_SIZE, question_of
 
 DUPLICATES_MAX = 16
 """The number of equal queries that are forwarded at the same time."""
 Key = tuple[bytes, bool]
-Query = TypeVar("Query")
 
 
 @dataclass(slots=True)
-class EqualQueries(Generic[Query]):
+class EqualQueries[Query]:
     """Pending queries that have the same `key_of`. At least one of them is being forwarded."""
 
     forwarded: list[Query] = field(default_factory=list)

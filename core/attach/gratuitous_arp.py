@@ -13,7 +13,6 @@ Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TypeVar
 
 from core.attach.interfaces import Interfaces
 from core.attach.subnet_isolation import cidrs_of
@@ -37,8 +36,6 @@ from core.kernel.objects import (
 from core.kernel.plan import AttachmentId, attachment_of
 from core.ordered_set import OrderedSet
 from core.types import PeerName
-
-T = TypeVar("T")
 
 TIMER = "heralds/"
 """Do not rename these timers, because recordings contain their names."""
@@ -355,7 +352,7 @@ class GratuitousArp(Component):
             self._context.emit(Announce(*attachment, record.mac, record.addresses))
 
 
-def _store_newest(attachments: dict[AttachmentId, T], attachment: AttachmentId, value: T) -> None:
+def _store_newest[T](attachments: dict[AttachmentId, T], attachment: AttachmentId, value: T) -> None:
     """Store a value for an attachment as the newest, and forget the oldest if there are too many."""
     attachments.pop(attachment, None)
     attachments[attachment] = value

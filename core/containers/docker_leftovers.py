@@ -7,7 +7,7 @@ are Unix times.
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 YOUNG_S = 45.0
 """The grace period, after which Docker lists everything that it uses."""
@@ -20,9 +20,6 @@ class Lease(Protocol):
     def address(self) -> str: ...
     @property
     def since_s(self) -> float: ...
-
-
-L = TypeVar("L", bound=Lease)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +35,7 @@ class DockerResources:
 
 
 @dataclass(frozen=True, slots=True)
-class Leftovers(Generic[L]):
+class Leftovers[L: Lease]:
     """The result of one sweep."""
 
     endpoints: tuple[str, ...]
@@ -49,7 +46,7 @@ class Leftovers(Generic[L]):
     """Nothing is in its grace period, so no further sweep is needed."""
 
 
-def find_leftovers(
+def find_leftovers[L: Lease](
     endpoints: Mapping[str, Collection[str]],
     leases: Iterable[L],
     docker: DockerResources,

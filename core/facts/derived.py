@@ -18,19 +18,15 @@ Source: the tracked functions of Salsa; the indexers of client-go and of Cilium'
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Generic, ParamSpec, TypeVar
 
 from core.facts.index import FactId, FactIndex
 from core.facts.types import Body
 from core.types import PeerName
 
-P = ParamSpec("P")
-T = TypeVar("T")
-B = TypeVar("B", bound=Body)
 Arguments = tuple[tuple[object, ...], Mapping[str, object]]
 
 
-class Memo(Generic[P, T]):
+class Memo[**P, T]:
     """A function of the facts and of its arguments, with its last result.
 
     The function may read facts, indexes and other memos, and those reads are recorded. Any other state that can change
@@ -82,7 +78,7 @@ class Memo(Generic[P, T]):
         self.arguments, self.reads = (args, kwargs), reads
 
 
-class Index(Generic[T, B]):
+class Index[T, B: Body]:
     """The facts of some types, grouped by terms. The terms of a fact may depend only on that fact and on constants."""
 
     def __init__(

@@ -14,7 +14,7 @@ withdraw them. Decisions, such as leases and votes, do not belong here: they are
 
 from collections.abc import Collection
 from dataclasses import replace
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from core.facts.index import FactIndex
 from core.facts.priorities import EVICTION_SIZE, Priority
@@ -24,7 +24,6 @@ from core.ordered_set import OrderedSet
 from core.types import PeerName
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, size_of
 
-B = TypeVar("B", bound=Body)
 RANKS = {priority: rank for rank, priority in enumerate(Priority)}
 EVICTION_ORDER = tuple(priority for priority in reversed(Priority) if priority.is_evictable)
 
@@ -90,14 +89,14 @@ class Publisher:
         self._forget(key)
         self._delete(key, kind)
 
-    def get(self, key: str, kind: type[B]) -> B | None:
+    def get[B: Body](self, key: str, kind: type[B]) -> B | None:
         """Return the fact that is declared, whether or not it fits; without a declaration, the published one."""
         declaration = self._declared.get(key)
         if declaration is not None and isinstance(declaration.body, kind):
             return declaration.body
         return self._published(key, kind)
 
-    def all(self, kind: type[B]) -> dict[str, B]:
+    def all[B: Body](self, kind: type[B]) -> dict[str, B]:
         """Return what `get` returns for all keys of a type. O(those keys)."""
         published = dict(self._stream.facts.of(self._stream.me, kind))
         return published | {key: body for key in self._keys[kind] if (body := self.get(key, kind)) is not None}
@@ -237,7 +236,7 @@ class Publisher:
     def _declared_size(self, key: str) -> int:
         return size_of(put(key, self._declared[key].body))
 
-    def _published(self, key: str, kind: type[B]) -> B | None:
+    def _published[B: Body](self, key: str, kind: type[B]) -> B | None:
         return self._stream.facts.get(self._stream.me, key, kind)
 
 

@@ -5,7 +5,6 @@ Every reader of such records selects the winner through `RecordRegister`.
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from core.facts.policy_copies import unpacked
 from core.facts.types import PolicyRecord, ServiceRecord
@@ -23,10 +22,9 @@ HISTORY_SIZE_MAX = 384
 """Bytes that a record needs for its revision, a full history and its writer."""
 
 Definition = PolicyRecord | ServiceRecord
-R = TypeVar("R", bound=Definition)
 
 
-class RecordRegister(Register, Generic[R]):
+class RecordRegister[R: Definition](Register):
     """The records of one key, by holder.
 
     The API server is the only source of the policies that Kubernetes nodes copy. A key with such a copy therefore goes
@@ -77,5 +75,5 @@ def is_from_kubernetes(record: Definition | None) -> bool:
     return isinstance(record, PolicyRecord) and (record.author == KUBERNETES or bool(record.cluster))
 
 
-def _stamped(record: R, write: Write, writer: str) -> R:
+def _stamped[R: Definition](record: R, write: Write, writer: str) -> R:
     return replace(record, revision=write.revision, seen=history_of(write), writer=writer)

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from enum import Enum
 from functools import cache
-from typing import Any, NewType, TypeVar
+from typing import Any, NewType
 
 from core.errors import PeerFault
 from core.formats.stored_names import DROPPED_FIELDS, stored_field, stored_name
@@ -200,10 +200,7 @@ def _at(name: str, codec: Codec, value: object) -> Any:  # the result type depen
         raise error.within(name) from None
 
 
-Kind = TypeVar("Kind")
-
-
-def _of(kind: type[Kind], value: object) -> Kind:
+def _of[Kind](kind: type[Kind], value: object) -> Kind:
     """Return the value if it has exactly this type; a boolean is no integer here."""
     if type(value) is not kind:
         raise PlainError(f"expected {_TYPE_NAMES[kind]}, found {shown(value)}")

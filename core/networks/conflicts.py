@@ -4,7 +4,7 @@ Nothing is renumbered or disconnected, because Docker has configured the address
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from core.containers.index import by_holder
 from core.context import Context
@@ -17,7 +17,6 @@ from core.types import address_text
 from core.wording.lists import abridged
 from core.wording.peer_names import PeerLabels
 
-K = TypeVar("K")
 SHOWN_MAX = 5
 """Containers that one message names."""
 
@@ -84,7 +83,7 @@ class _Names(NamedTuple):
         return claim.holder.removeprefix(ENDPOINT)[:SHORT_ID_SIZE] if record is None else record.name
 
 
-def _grouped(claims: Sequence[AddressClaim], key: Callable[[AddressClaim], K]) -> dict[K, list[AddressClaim]]:
+def _grouped[K](claims: Sequence[AddressClaim], key: Callable[[AddressClaim], K]) -> dict[K, list[AddressClaim]]:
     groups: dict[K, list[AddressClaim]] = {}
     for claim in claims:
         groups.setdefault(key(claim), []).append(claim)

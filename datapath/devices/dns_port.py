@@ -15,7 +15,6 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from core.kernel.objects import DnsPort
 from datapath.bpf import tc_filters
@@ -28,7 +27,6 @@ from datapath.netlink import changes
 from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, find_created, index_of
 from datapath.netns import CLONE_NEWNET, run_in, unshare
 
-T = TypeVar("T")
 INNER, MAC = "eth0", "02:77:a9:fe:35:35"
 PROGRAM = "from_names"
 SIOCGSKNS = 0x894C
@@ -59,7 +57,7 @@ class Namespace:
                     self._fd = helper.submit(_enter_new_namespace).result()
             return self._fd
 
-    def run(self, action: Callable[[], T]) -> T:
+    def run[T](self, action: Callable[[], T]) -> T:
         """Return the result of `action` in the namespace. Raises: OSError."""
         return run_in(f"/proc/self/fd/{self.fileno()}", action)
 

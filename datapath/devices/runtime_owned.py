@@ -20,7 +20,6 @@ import ipaddress
 import socket
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TypeVar
 
 from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRoute, ContainerVeth
@@ -41,7 +40,6 @@ LISTED_SIZE_MAX_BYTES = SIZE_MAX_BYTES * 3 // 4
 """No address or route is recorded beyond this size. The rest is for the other kinds of records."""
 
 InnerObject = ContainerAddress | ContainerLinkUp | ContainerRoute
-T = TypeVar("T", bound=InnerObject)
 
 
 def hand_over(link: Interface, pair: ContainerVeth) -> None:
@@ -102,7 +100,7 @@ def update_link(applied: AppliedSettings, wanted: ContainerVeth) -> None:
         applied.add(*_limit_records(wanted))
 
 
-def creating(create: Callable[[T], bool]) -> Callable[[T], bool]:
+def creating[T: InnerObject](create: Callable[[T], bool]) -> Callable[[T], bool]:
     """Make a function that creates an object on a container end follow this module's rules."""
 
     @functools.wraps(create)
@@ -121,7 +119,7 @@ def creating(create: Callable[[T], bool]) -> Callable[[T], bool]:
     return create_once
 
 
-def removing(remove: Callable[[T], bool]) -> Callable[[T], bool]:
+def removing[T: InnerObject](remove: Callable[[T], bool]) -> Callable[[T], bool]:
     """Make a function that removes an object from a container end follow this module's rules."""
 
     @functools.wraps(remove)

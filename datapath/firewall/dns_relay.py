@@ -38,14 +38,13 @@ import os
 import socket
 import struct
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from core.defaults import DNS_PORT, DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
 from datapath.firewall.nftables_netlink import FAMILIES, NFT_TABLE, NFTABLES, delete_table, transaction
 from datapath.netlink import client
 from datapath.netns import is_own, opened, run_in
 
-T = TypeVar("T")
 SIOCGIFFLAGS, SIOCSIFFLAGS, IFF_UP, INTERFACE_FLAGS = 0x8913, 0x8914, 0x1, struct.Struct("16sH22x")
 PREFIX, CLOSED = "weave-dns-", "closed"
 NETLINK_NETFILTER = 12
@@ -83,7 +82,7 @@ class Chain(NamedTuple):
     rules: list[bytes]
 
 
-def run_in_container(netns: str, action: Callable[[], T]) -> T:
+def run_in_container[T](netns: str, action: Callable[[], T]) -> T:
     """Return the result of `action` in a container's network namespace, with its loopback interface up.
 
     Raises: OSError.

@@ -11,7 +11,7 @@ Source: `nf_tables_commit`, `nf_tables_valid_genid` in net/netfilter/nf_tables_a
 import contextlib
 import socket
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink.nftsocket import (
@@ -28,7 +28,6 @@ from datapath.firewall.nftables_netlink import NFT_TABLE, NFTABLES, transaction
 from datapath.netlink import client, iproute
 from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of
 
-T = TypeVar("T")
 NFT_GROUPS = 1 << 6
 NFT_HEADER_SIZE = 4
 NFT_CHAIN_OF_RULE, NFT_CHAIN_NAME = 2, 3
@@ -61,7 +60,7 @@ class NftablesCache:
             self._requests.close()
             self._notifications.close()
 
-    def recall(self, read: Callable[[], T], *tables: str) -> T:
+    def recall[T](self, read: Callable[[], T], *tables: str) -> T:
         """Return the result of `read`, from the cache if none of these tables has changed since the last call.
 
         In the table `filter` of iptables, only changes of the chain `FORWARD` count. Raises: OSError, and whatever

@@ -21,7 +21,6 @@ weavenet uses ESP instead of WireGuard for three reasons:
 import errno
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TypeVar
 
 from core.kernel.objects import EspAssociation, EspPolicy
 from core.protocol import key_derivation
@@ -34,7 +33,6 @@ SALT = b"weave esp salt"
 """The key derivation label for the 4-byte salt, which forms the nonce together with the kernel's counter."""
 NO_SESSION, NO_EPOCH = "", -1
 
-Item = TypeVar("Item", SecurityAssociation, Policy)
 SecretLookup = Callable[[str], bytes | None]
 """Returns the 32-byte link secret of a session, or None if it is unknown."""
 
@@ -215,7 +213,7 @@ class Esp:
         )
 
 
-def _dump(read: Callable[[], tuple[Item, ...]]) -> tuple[Item, ...]:
+def _dump[Item: (SecurityAssociation, Policy)](read: Callable[[], tuple[Item, ...]]) -> tuple[Item, ...]:
     """Return the result of an XFRM dump, or nothing if the kernel has no IPsec support."""
     try:
         return read()

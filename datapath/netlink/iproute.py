@@ -17,16 +17,16 @@ import errno
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from socket import NETLINK_ROUTE
-from typing import Any, TypeAlias
+from typing import Any
 
 from pyroute2 import AsyncIPRoute
 from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted, NetlinkError
 
 from datapath.netlink import client
 
-Message: TypeAlias = Any
+type Message = Any
 """An instance of one of pyroute2's message classes, which have no type annotations."""
-Request: TypeAlias = Callable[[Any], Awaitable[object]]
+type Request = Callable[[Any], Awaitable[object]]
 """A function that calls one method of an `AsyncIPRoute`."""
 WAITS_MAX = 10
 """The timeout is split into this many waits. A stall, such as a wait for the RTNL lock inside `send` or a stopped

@@ -6,7 +6,6 @@ arrange them. All times are virtual microseconds since the start of the run.
 
 from dataclasses import dataclass
 from enum import Enum
-from typing import TypeVar
 
 from core.effects import Ok, Refusal
 from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested
@@ -175,7 +174,6 @@ class Outage:
         return f"{one} and {other} cannot reach each other from {self.interval_text}: {self.kind.value}"
 
 
-Kind = TypeVar("Kind")
 LogEntry = Performed | Began | Ended | Wrote | Sent | Asked | ContainerEnded | Operated | Logged | PathsCut
 
 
@@ -201,7 +199,7 @@ class RunLog:
         """Return the nicknames of the hosts."""
         return tuple(host.nickname for host in self.report.scenario.hosts)
 
-    def all(self, kind: type[Kind]) -> tuple[Kind, ...]:
+    def all[Kind](self, kind: type[Kind]) -> tuple[Kind, ...]:
         """Return all entries of a kind, in order."""
         return tuple(item for item in self.entries if isinstance(item, kind))
 

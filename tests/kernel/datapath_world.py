@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from typing import TypeVar
 
 from core.kernel.objects import (
     Bridge,
@@ -33,7 +32,6 @@ from datapath.devices import ipv6
 from datapath.driver import KernelDriver
 from datapath.netns import setns
 
-T = TypeVar("T")
 MTU = 1376
 PORT = 6784
 AGAIN_MAX = 20
@@ -64,7 +62,7 @@ class Namespace:
         setns(fd)
         os.close(fd)
 
-    def run(self, action: Callable[[], T]) -> T:
+    def run[T](self, action: Callable[[], T]) -> T:
         """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from adapters.shared import agent_process
 from adapters.tools.lab import kernel as lab_kernel
@@ -23,7 +23,6 @@ from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-T = TypeVar("T")
 SLEEVE_PORT, VXLAN_PORT = 6783, 6784
 IP_TRANSPARENT = 19
 SOL_UDP, UDP_SEGMENT = 17, 103
@@ -51,7 +50,7 @@ class NamespaceThread:
         setns(fd)
         os.close(fd)
 
-    def run(self, action: Callable[[], T]) -> T:
+    def run[T](self, action: Callable[[], T]) -> T:
         """Call a function on the namespace's thread."""
         return self._thread.submit(action).result()
 

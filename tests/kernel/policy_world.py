@@ -12,7 +12,6 @@ import functools
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import Done, KernelObject, Unchanged, Verb
@@ -37,7 +36,6 @@ from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT
 from tests.kernel.kube_proxy_rules import Service, by_nftables
 from tests.kernel.services_world import GATEWAY, GATEWAY_IPV6, RANGE, WAIT_S, World, exchange
 
-T = TypeVar("T")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"
 FAR = "198.18.3.2"
 """The address of the external machine `far`."""
@@ -68,7 +66,7 @@ def rule(set_id: int, class_id: int, protocol: int = ANY_PROTOCOL, port: int = 0
     return PolicyRule(SetId(set_id), ClassId(class_id), protocol, port, bits, is_allowed=True)
 
 
-def concurrently(actions: Iterable[Callable[[], T]]) -> list[T]:
+def concurrently[T](actions: Iterable[Callable[[], T]]) -> list[T]:
     """Run the actions concurrently, because each denied connection waits for a timeout."""
     pending = list(actions)
     with ThreadPoolExecutor(max(len(pending), 1)) as pool:

@@ -3,9 +3,6 @@
 import random
 import re
 from collections.abc import Collection, Iterable, Sequence
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 def dimension_of(kind: type) -> str:
@@ -24,8 +21,8 @@ class Dice(random.Random):
     def has(self, dimension: str, share: float) -> bool:
         return self.chance(share) and dimension not in self.muted
 
-    def unmuted(self, names: Iterable[T]) -> list[T]:
+    def unmuted[T](self, names: Iterable[T]) -> list[T]:
         return [name for name in names if name not in self.muted]
 
-    def some(self, names: Sequence[T], share: float) -> list[T]:
+    def some[T](self, names: Sequence[T], share: float) -> list[T]:
         return [name for name in names if self.chance(share)]

@@ -14,7 +14,7 @@ import os
 import socket
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from adapters.agent.dns.host_addresses import HostAddresses, docker_address, has_other_server, host_addresses
 from adapters.shared.dns.sockets import (
@@ -27,7 +27,6 @@ from adapters.shared.dns.sockets import (
 from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_LOOPBACK_ADDRESS, DNS_NO_RECURSION_ADDRESS, DNS_PORT, DNS_SERVER_HOST_PORT
 
-T = TypeVar("T")
 Pair = tuple[socket.socket, socket.socket]
 FOR_HOST = (DNS_LOOPBACK_ADDRESS, DNS_SERVER_HOST_PORT)
 
@@ -38,7 +37,7 @@ class Namespace(Protocol):
     def adopt(self, inside: socket.socket) -> None:
         """Use the namespace of a socket instead of a new one. Raises: OSError."""
 
-    def run(self, action: Callable[[], T]) -> T:
+    def run[T](self, action: Callable[[], T]) -> T:
         """Return the result of `action` in the namespace. Raises: OSError."""
 
 

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from aiohttp import web
 
@@ -41,7 +41,6 @@ from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.ordered_set import OrderedSet
 
-T = TypeVar("T")
 FILE = "dns-relays.json"
 POLL_S, WAIT_S = 0.002, 60.0
 """How often and how long to look for a namespace. Docker takes some 50 ms from creating it to the entrypoint."""
@@ -57,7 +56,7 @@ Send = Callable[[bytes | WithSockets], None]
 class Diverter(Protocol):
     """The kernel's part of a relay: `datapath/firewall/dns_relay.py`."""
 
-    def run_in_container(self, netns: str, action: Callable[[], T]) -> T:
+    def run_in_container[T](self, netns: str, action: Callable[[], T]) -> T:
         """Return the result of `action` in a container's network namespace. Raises: OSError."""
 
     def divert(self, address: str, udp_port: int, tcp_port: int, *, is_sealed: bool) -> socket.socket:

@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from adapters.agent.health_checks.port_watcher import PortWatcher
 from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run_check_program
@@ -30,8 +30,6 @@ from core.effects import CheckEndpoints, Effect
 from core.events import EndpointsChecked
 from core.ordered_set import OrderedSet
 from core.services.health_checks import NONE, TCP, Check, CheckResult
-
-T = TypeVar("T")
 
 STEP_S = 0.025
 UNEXPECTED = "the check failed unexpectedly; see the agent's log"
@@ -265,7 +263,7 @@ class Checker(AgentPart):
                 EndpointsChecked(tuple(results), ports.beyond_loopback, ports.on_loopback, self._routes, places)
             )
 
-    def _in_thread(self, work: Callable[[], T], done: Callable[[T], None], failed: T) -> bool:
+    def _in_thread[T](self, work: Callable[[], T], done: Callable[[T], None], failed: T) -> bool:
         """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.
 
         `done` gets the result, or `failed` after an exception.

@@ -4,7 +4,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import NamedTuple, TypeVar, cast
+from typing import NamedTuple, cast
 
 from aiohttp import web
 
@@ -17,7 +17,6 @@ from core.health.diagnostic import ERROR, LEVELS, WARNING
 from core.views.projects.view import problems_by_project
 from core.views.snapshot import Snapshot
 
-T = TypeVar("T")
 REUSE_S = 0.25
 """While no fact changes, a result is reused for this long, however often monitors poll."""
 FAILING_VERDICTS = {LEVELS[ERROR]: (ERROR,), LEVELS[WARNING]: (ERROR, WARNING)}
@@ -59,7 +58,7 @@ class HealthRoutes(AgentPart):
             return web.Response(status=404, text=f"no Compose project {project[:100]!r}; see 'weave ls --projects'\n")
         return _response(health, request.query.get("level", ""), has_details=has_details)
 
-    async def _read(self, request: web.Request, compute: Callable[[Snapshot], T]) -> T:
+    async def _read[T](self, request: web.Request, compute: Callable[[Snapshot], T]) -> T:
         last, revision = self._results.get(compute), self._status.revision
         if last is not None and last.revision == revision and time.monotonic() < last.expires_s:
             return cast("T", last.value)

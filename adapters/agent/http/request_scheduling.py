@@ -21,11 +21,9 @@ from collections.abc import Awaitable, Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar, cast
+from typing import cast
 
 from core.views.snapshot import Snapshot
-
-T = TypeVar("T")
 
 REST = 3
 """The pause after a computation, as a multiple of its duration: computations take at most a quarter of the time."""
@@ -40,7 +38,7 @@ _previous_intervals_s: list[float] = []
 """The switch interval that was in effect before each running job started."""
 
 
-class Shared(Generic[T]):
+class Shared[T]:
     """Coalesces concurrent callers into one computation."""
 
     def __init__(self, make: Callable[[], Awaitable[T]]) -> None:
@@ -99,7 +97,7 @@ class ViewQueue:
         self._turn = asyncio.Lock()
         self._due_s = 0.0
 
-    async def run(self, key: Hashable, compute: Callable[[Snapshot], T]) -> T:
+    async def run[T](self, key: Hashable, compute: Callable[[Snapshot], T]) -> T:
         """Return a function of a snapshot that is taken after this call. Raises: Busy, and what `compute` raises.
 
         Callers that wait with the same key share the result of the last one's function, whose inputs are the newest.
@@ -151,7 +149,7 @@ class BackgroundWork:
         """Cancel queued work; running work continues."""
         self._thread.shutdown(wait=False, cancel_futures=True)
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Run a function on the worker thread and return its result. Raises: Busy, and the function's exceptions."""
         if self._waiting >= self._waiting_max:
             raise Busy(self._waiting_max)
@@ -162,7 +160,7 @@ class BackgroundWork:
             self._waiting -= 1
 
 
-def _run_with_short_switch_interval(work: Callable[[], T]) -> T:
+def _run_with_short_switch_interval[T](work: Callable[[], T]) -> T:
     with _lock:
         _previous_intervals_s.append(sys.getswitchinterval())
         sys.setswitchinterval(SWITCH_INTERVAL_S)

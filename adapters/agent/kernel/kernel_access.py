@@ -5,7 +5,7 @@ Every call runs on the agent's worker thread for kernel operations (`kernel_thre
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from adapters.agent.http.request_scheduling import Shared
 from adapters.agent.loop import Loop
@@ -15,7 +15,6 @@ from core.kernel.policy_objects import PolicyDrop
 from core.kernel.scope import Part
 from core.types import ShortId
 
-T = TypeVar("T")
 TIMEOUT_S = 2.0
 """A read usually takes 10 ms, but is queued behind other work while hundreds of containers are being attached."""
 
@@ -72,7 +71,7 @@ class KernelAccess:
         timed_out = Counters(problem=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
         return await self._with_timeout(self._driver.counters, timed_out)
 
-    async def _with_timeout(self, read: Callable[[], T], default: T) -> T:
+    async def _with_timeout[T](self, read: Callable[[], T], default: T) -> T:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 return await self._loop.run_on_kernel_thread(read)

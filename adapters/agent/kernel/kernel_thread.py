@@ -12,7 +12,7 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from adapters.shared.jobs import report_failure
 from core.events import Event, KernelDumped, OpsDone
@@ -23,7 +23,6 @@ from core.kernel.plan import blocked_by_failure
 from core.kernel.scope import EVERYTHING, Part
 from core.log_level import LogLevel, WriteLog
 
-T = TypeVar("T")
 RETRY_MIN_S, RETRY_MAX_S = 0.5, 10.0
 """The exponential backoff for retrying a failed dump."""
 FAILURES_FOR_ALARM = 6
@@ -128,7 +127,7 @@ class KernelThread:
         """Send gratuitous ARP for addresses of this host."""
         self._submit_optional("sending gratuitous ARP", lambda: self._driver.announce(mac, addresses))
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Run `work` on the thread, after the work that is already queued. Propagates its exceptions."""
         return await self._asyncio.run_in_executor(self._thread, self._timed, work)
 
@@ -140,7 +139,7 @@ class KernelThread:
         self._thread.submit(self._driver.close)
         self._thread.shutdown()
 
-    def _timed(self, work: Callable[[], T]) -> T:
+    def _timed[T](self, work: Callable[[], T]) -> T:
         self._busy_since_s = time.monotonic()
         try:
             return work()

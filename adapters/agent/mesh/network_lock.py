@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from hashlib import blake2b
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from aiohttp import web
 
@@ -41,7 +41,6 @@ from core.health.problems import Problem
 from core.log_level import LogLevel, WriteLog
 from core.membership.lock.saved_state import SavedAccessList
 
-T = TypeVar("T")
 RETRY_S = 5.0
 CATCH_UP_TIMEOUT_S, CATCH_UP_POLL_S = 30.0, 0.1
 """After half of this time, a newly started agent proceeds on its own if no peer has responded."""
@@ -179,7 +178,7 @@ def _complete_files(data: Path, previous: Path | None, invitation: Invitation | 
         host_keys.save_invitation(data, invitation)
 
 
-def _load(read: Callable[[Path], T], file: Path, log: WriteLog, *, is_needed: bool) -> T | None:
+def _load[T](read: Callable[[Path], T], file: Path, log: WriteLog, *, is_needed: bool) -> T | None:
     """Read a file of the data directory; None if it is damaged. Raises: StartError instead if `is_needed`."""
     try:
         return read(file.parent)

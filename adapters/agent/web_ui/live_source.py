@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.status_reader import Lane, StatusReader
@@ -16,8 +15,6 @@ from core.views.topology_map.rates import Traffic, rates
 from core.views.topology_map.relayed_pairs import routes_of
 from core.views.topology_map.snapshot import Section, link_id
 from core.views.topology_map.whole_map import map_of
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -45,7 +42,7 @@ class LiveSource:
         mesh = self._replica.mesh
         return self._replica.facts.revision, mesh.in_sync, mesh.reached, mesh.transport_selection.link_policies
 
-    async def view(self, compute: Callable[[DrawMap], T]) -> T:
+    async def view[T](self, compute: Callable[[DrawMap], T]) -> T:
         """Run a function on the map's thread. Its argument draws the map of a snapshot taken after this call."""
         queue = self._status.queue(Lane.MAP, is_root=False)
         return await queue.run(compute, lambda snapshot: compute(partial(map_of, snapshot, self._access)))

@@ -7,7 +7,7 @@ this module to poll the agent for the reason, and to cancel the request with an 
 import asyncio
 import contextlib
 from collections.abc import Collection, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from adapters.shared.agent_client import Agent, AgentError
 from core.ipam.allocation.pending_reasons import STUCK, Obstacle
@@ -15,16 +15,14 @@ from core.ipam.allocation.pending_reasons import STUCK, Obstacle
 POLL_INTERVAL_S = 3.0
 """The interval between queries to the agent. Hosts that can grant an address do so within a second."""
 
-_T = TypeVar("_T")
-
 
 class Stuck(AgentError):
     """No address can be allocated; the message explains why, and what to do."""
 
 
-async def fail_if_stuck(
-    agent: Agent, holder: str, work: Coroutine[Any, Any, _T], obstacles: Collection[Obstacle] = STUCK
-) -> _T:
+async def fail_if_stuck[T](
+    agent: Agent, holder: str, work: Coroutine[Any, Any, T], obstacles: Collection[Obstacle] = STUCK
+) -> T:
     """Return what `work` returns, unless one of the obstacles keeps `holder` waiting. Raises: Stuck, AgentError."""
     request = asyncio.ensure_future(work)
     diagnosis = asyncio.ensure_future(_why_stuck(agent, holder, obstacles))

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Collection
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from adapters.shared.http_client import BAD, exchange
@@ -14,7 +14,6 @@ TIMEOUT_S = 30.0
 """A claim of an address waits for its owner."""
 MESSAGE_MAX = 300
 
-T = TypeVar("T")
 Leases = dict[str, list[str]]
 """CIDRs by holder."""
 
@@ -65,7 +64,7 @@ class RouterApi:
             for name, address in sorted(records):
                 self.request(method, f"/name/{COPIED_RECORDS}/{address}", fqdn=name)
 
-    def _parsed(self, text: str, parse: Callable[[Any], T]) -> T:
+    def _parsed[T](self, text: str, parse: Callable[[Any], T]) -> T:
         try:
             return parse(json.loads(text))
         except MALFORMED as error:

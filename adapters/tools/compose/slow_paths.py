@@ -7,7 +7,6 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from adapters.shared.command_line import Failure
 
@@ -15,10 +14,9 @@ OWN_S = 30.0
 """How long the project's own paths may take. A disk may have to spin up, or a share to be mounted on demand."""
 FOREIGN_S = 2.0
 """How long the paths of other projects may delay the command."""
-Result = TypeVar("Result")
 
 
-def read_own(read: Callable[[str], Result], paths: Iterable[str]) -> dict[str, Result]:
+def read_own[Result](read: Callable[[str], Result], paths: Iterable[str]) -> dict[str, Result]:
     """Return the result for each path of the project. Raises: Failure if one hangs; OSError from `read`."""
     wanted = list(dict.fromkeys(paths))
     results = _read_all(read, wanted, OWN_S)
@@ -36,7 +34,7 @@ def real_paths(paths: Iterable[str]) -> dict[str, str]:
     return unresolved | _read_all(os.path.realpath, list(unresolved), FOREIGN_S)
 
 
-def _read_all(read: Callable[[str], Result], paths: list[str], limit_s: float) -> dict[str, Result]:
+def _read_all[Result](read: Callable[[str], Result], paths: list[str], limit_s: float) -> dict[str, Result]:
     results: dict[str, Result] = {}
     errors: list[Exception] = []
 

@@ -7,7 +7,6 @@ nobody, so it is attributed to the host whose record arrived here first.
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from core.facts.definitions import is_valid, title_of
 from core.facts.keys import (
@@ -25,7 +24,6 @@ from core.policy.registry import keys_named
 from core.types import PeerName
 from core.views.why.evidence import Evidence, ParsedFact, Step
 
-R = TypeVar("R", bound=PolicyRecord | ServiceRecord)
 CHANGES_MAX = 50
 """The changes that are shown for one subject; of more, the newest."""
 KEYS_OF_CHANGES = (POLICY_PREFIX, SERVICE_PREFIX, INVITATION_PREFIX, access_key(CANCELLED, ""))
@@ -114,7 +112,7 @@ def _holder_in_force(records: Mapping[PeerName, PolicyRecord]) -> PeerName:
     return max(winners, key=lambda peer: bool(records[peer].document))
 
 
-def _originals(evidence: Evidence, kind: type[R]) -> Iterable[ParsedFact[R]]:
+def _originals[R: PolicyRecord | ServiceRecord](evidence: Evidence, kind: type[R]) -> Iterable[ParsedFact[R]]:
     """Return one fact for each write: that of its writer if it is known, and otherwise a copy."""
     writes: dict[tuple[object, ...], ParsedFact[R]] = {}
     for fact in (*evidence.replaced(kind), *evidence.standing(kind)):
@@ -124,14 +122,14 @@ def _originals(evidence: Evidence, kind: type[R]) -> Iterable[ParsedFact[R]]:
     return writes.values()
 
 
-def _id(fact: ParsedFact[R]) -> tuple[object, ...]:
+def _id[R: PolicyRecord | ServiceRecord](fact: ParsedFact[R]) -> tuple[object, ...]:
     """Identify a write by what its copies keep."""
     record: PolicyRecord | ServiceRecord = fact.body
     is_removal = not (record.document if isinstance(record, PolicyRecord) else record.kind)
     return fact.key, _writer(fact), record.at_ms, is_removal
 
 
-def _writer(fact: ParsedFact[R]) -> str:
+def _writer[R: PolicyRecord | ServiceRecord](fact: ParsedFact[R]) -> str:
     return fact.body.writer or fact.peer
 
 
@@ -150,7 +148,7 @@ def _service_change(evidence: Evidence, fact: ParsedFact[ServiceRecord]) -> _Cha
     return _change(evidence, fact, action)
 
 
-def _change(evidence: Evidence, fact: ParsedFact[R], action: str) -> _Change:
+def _change[R: PolicyRecord | ServiceRecord](evidence: Evidence, fact: ParsedFact[R], action: str) -> _Change:
     """A host may name any writer, so the holder of a copy is shown too."""
     host, at_ms = _writer(fact), fact.body.at_ms
     source = "" if host == fact.peer else f", according to the copy on {evidence.of(fact.peer)}"

@@ -3,7 +3,6 @@
 import random
 from collections import deque
 from collections.abc import Collection
-from typing import TypeVar
 
 from core.config import Config, Recovered, SeedMode
 from core.context import FixedNetwork
@@ -16,7 +15,6 @@ from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, PeerName
 from crdt.fact import Delta, Origin
 
-E = TypeVar("E")
 ME = PeerName("02:00:00:00:00:05")
 LOW, HIGH = PeerName("02:00:00:00:00:01"), PeerName("02:00:00:00:00:09")
 
@@ -107,9 +105,9 @@ def update_zone(zone: Zone, reached: Collection[PeerName], connected: frozenset[
     zone.facts_changed()
 
 
-def of(effects: list[Effect], kind: type[E]) -> list[E]:
+def of[E](effects: list[Effect], kind: type[E]) -> list[E]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 
-def sent(effects: list[Effect], kind: type[E]) -> list[E]:
+def sent[E](effects: list[Effect], kind: type[E]) -> list[E]:
     return [send.message for send in of(effects, Send) if isinstance(send.message, kind)]

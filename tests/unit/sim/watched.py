@@ -2,7 +2,6 @@
 
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 from core.effects import Effect
 from core.events import Event
@@ -17,7 +16,6 @@ ONE = (HostSpec("a"),)
 TWO = (HostSpec("a"), HostSpec("b", (A,)))
 THREE = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B)))
 FOREVER_MS = 3_600_000
-E = TypeVar("E")
 
 
 class SimulatedNetwork:
@@ -50,7 +48,7 @@ class SimulatedNetwork:
     def perform(self, *actions: Action) -> list[bool]:
         return [self.simulation.apply(action) for action in actions]
 
-    def events(self, host: int, kind: type[E]) -> list[E]:
+    def events[E](self, host: int, kind: type[E]) -> list[E]:
         """Return the events of the given type that a host has received."""
         return [event for _, index, event, _ in self.history if index == host and isinstance(event, kind)]
 

@@ -21,7 +21,6 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, pause
 from adapters.agent.kubernetes.api_credentials import load_api_access
@@ -59,7 +58,6 @@ KUBELET_S = 2.0
 """For kubelet to learn of the deletion. Until then it would restart a router that exits."""
 ERRORS = (Failure, RouterError, ApiError, InstallError, OSError)
 
-T = TypeVar("T")
 Outcome = tuple[NodeState, list[Json]]
 """As in `Switch`."""
 
@@ -280,7 +278,7 @@ class _Node:
         return sandboxes.identify(self._kernel.pods.find_interfaces(self._config.bridge), router.api.leases(), items)
 
 
-async def _retry(action: Callable[[], T], timeout_s: float) -> T:
+async def _retry[T](action: Callable[[], T], timeout_s: float) -> T:
     """Repeat an action until it succeeds, or raise its last error."""
     until_s = time.monotonic() + timeout_s
     while True:

@@ -8,11 +8,9 @@ import contextlib
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
 
 from core.ordered_set import OrderedSet
 
-T = TypeVar("T")
 WAIT_S = 1.0
 """How long a dying disk may delay the start of a container."""
 BLOCKED_MAX = 1024
@@ -25,7 +23,7 @@ class DiskReads:
     def __init__(self) -> None:
         self._blocked: OrderedSet[str] = OrderedSet()
 
-    async def read(self, path: str, reader: Callable[[], T]) -> T | None:
+    async def read[T](self, path: str, reader: Callable[[], T]) -> T | None:
         """Return the result of a function that reads a path; None if it hangs, or an earlier one still does."""
         if path in self._blocked or len(self._blocked) >= BLOCKED_MAX:
             return None
@@ -39,7 +37,7 @@ class DiskReads:
         return None
 
 
-def _run(reader: Callable[[], T], loop: asyncio.AbstractEventLoop, result: asyncio.Future[T]) -> None:
+def _run[T](reader: Callable[[], T], loop: asyncio.AbstractEventLoop, result: asyncio.Future[T]) -> None:
     try:
         finish = partial(result.set_result, reader())
     except Exception as error:

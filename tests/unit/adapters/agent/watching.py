@@ -2,12 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 from core.events import Event
 from tests.support.timeouts import UNIT_TIMEOUT_S
-
-Kind = TypeVar("Kind")
 
 
 class Watcher:
@@ -22,11 +19,11 @@ class Watcher:
         self.events.append(event)
         self._changed.set()
 
-    def all(self, kind: type[Kind]) -> list[Kind]:
+    def all[Kind](self, kind: type[Kind]) -> list[Kind]:
         """Return the events of one type."""
         return [event for event in self.events if isinstance(event, kind)]
 
-    async def next(self, kind: type[Kind], count: int = 1) -> Kind:
+    async def next[Kind](self, kind: type[Kind], count: int = 1) -> Kind:
         """Wait until there are `count` events of a type, and return the last of those."""
         await self.until(lambda: len(self.all(kind)) >= count)
         return self.all(kind)[count - 1]

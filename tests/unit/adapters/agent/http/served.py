@@ -4,7 +4,6 @@ import asyncio
 import io
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import aiohttp
 
@@ -23,7 +22,6 @@ from core.health.drop_counters import Counters
 from tests.unit.core.playbook import Playbook
 
 Get = Callable[[str, str], Awaitable[tuple[int, str]]]
-T = TypeVar("T")
 
 
 class FakeBackend:
@@ -38,7 +36,7 @@ class FakeBackend:
         self.events = list[Event]()
         self.parts = list[AgentPart]()
 
-    def part(self, kind: type[T]) -> T:
+    def part[T](self, kind: type[T]) -> T:
         return next(part for part in self.parts if isinstance(part, kind))
 
     def report(self, event: Event) -> None:
@@ -46,7 +44,7 @@ class FakeBackend:
         if not isinstance(event, ContainerGone):
             asyncio.get_running_loop().call_soon(self.part(Requests).answer, Answer(event.request, Ok("done")))
 
-    async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
+    async def run_on_kernel_thread[T](self, work: Callable[[], T]) -> T:
         return work()
 
     def counters(self) -> Counters:
