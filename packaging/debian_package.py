@@ -18,6 +18,8 @@ import rootfs
 import wheels
 from architectures import Architecture, native
 
+lazy from adapters.command import completion
+
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 """The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04, and the newest release."""
 NOT_COMPILED = (("frozenlist", "3.15"),)
@@ -159,8 +161,6 @@ def _check_versions(site: Path) -> None:
 
 def _add_system_files(tree: Path) -> None:
     """Add the systemd unit, shell completions, manual page and copyright file."""
-    from adapters.command import completion
-
     here = Path(__file__).parent
     copy(here / "weave.service", tree / "usr/lib/systemd/system/weave.service")
     copy(here / "50-weave.preset", tree / "usr/lib/systemd/system-preset/50-weave.preset")

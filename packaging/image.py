@@ -21,6 +21,8 @@ import rootfs
 import wheels
 from architectures import Architecture, native
 
+lazy from core.version import VERSION
+
 BUILD = rootfs.ROOT / "build"
 LAYERS = BUILD / "layers"
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin", "LANG": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": "1"}
@@ -64,8 +66,6 @@ def write_install_script(directory: Path) -> None:
 def project_version() -> str:
     """Return the version of the agent."""
     sys.path.insert(0, str(rootfs.ROOT))
-    from core.version import VERSION
-
     return VERSION
 
 

@@ -15,6 +15,10 @@ from urllib.parse import quote
 import rootfs
 from architectures import Architecture
 
+# Only the `release` extra has this library.
+lazy from cyclonedx.schema import SchemaVersion
+lazy from cyclonedx.validation.json import JsonStrictValidator
+
 DEBIAN_RELEASE = "12"
 DEBIAN_VERSION = re.compile(r"(?:(?P<Epoch>\d+):)?(?P<Version>.+?)(?:-(?P<Release>[^-]+))?")
 Component = dict[str, object]
@@ -46,10 +50,6 @@ def of_release(version: str, architecture: Architecture) -> str:
 
 def validate(text: str) -> None:
     """Check a document against the official schema. Raises: ValueError."""
-    # Only the `dev` extra has this library.
-    from cyclonedx.schema import SchemaVersion
-    from cyclonedx.validation.json import JsonStrictValidator
-
     if error := JsonStrictValidator(SchemaVersion.V1_5).validate_str(text):
         raise ValueError(f"the SBOM is not valid CycloneDX 1.5: {error}")
 

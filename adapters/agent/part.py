@@ -10,17 +10,16 @@ for the agent's state machine.
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from enum import Enum
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
+
+# It is slow to import, and commands such as `weave stop` need this module.
+lazy from aiohttp import web
 
 from core.effects import Effect
 from core.health.diagnostic import ReportedProblem, alarm
 from core.health.problems import Problem
 
-if TYPE_CHECKING:
-    # It is slow to import, and commands such as `weave stop` need this module.
-    from aiohttp import web
-
-Handler = Callable[["web.Request"], Awaitable["web.StreamResponse"]]
+type Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 Row = tuple[str, str, Handler]
 """Method, path and handler of a route."""
 

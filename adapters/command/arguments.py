@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 
 from adapters.command.common import UsageError
 from adapters.command.table import COMMANDS, Trait
+lazy from adapters.shared.options.go_flags import closest
 
 
 class Arguments:
@@ -94,8 +95,6 @@ def subcommand(command: str, words: Sequence[str], known: Collection[str]) -> st
 
 def suggestion(word: str, known: Collection[str]) -> str:
     """Return a suffix for an error message that names the most similar known word; empty if none is similar."""
-    from adapters.shared.options.go_flags import closest
-
     nearest = closest(word, known)
     return f" (did you mean {nearest}?)" if nearest else ""
 

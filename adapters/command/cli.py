@@ -27,6 +27,13 @@ from adapters.shared.command_line import (
     show,
 )
 from core.defaults import DATA_DIRECTORY
+lazy from adapters.command import help
+lazy from adapters.command.arguments import Arguments
+lazy from adapters.command.help import overview, usage_of
+lazy from adapters.command.hints import hint_for
+lazy from adapters.shared.join_token import MISPLACED, resembles_token
+lazy from adapters.shared.options.go_flags import closest
+lazy from adapters.tools.migration import state
 
 REMOVED = (
     *("run", "start", "restart", "launch-plugin", "stop-plugin"),
@@ -89,8 +96,6 @@ def _dispatch(verb: str, args: list[str]) -> int:
     """Run a command's handler, and print its output and hint; return the exit status. Raises: UsageError, Failure."""
     command = COMMANDS[verb]
     if command.handler == IN_AGENT:
-        from adapters.command.arguments import Arguments
-
         parsed = Arguments(verb, args)
         parsed.expect()
         return exec_program(AGENT, (verb, *parsed.options))
@@ -98,8 +103,6 @@ def _dispatch(verb: str, args: list[str]) -> int:
         end_with_reader()
     hint = None
     if Trait.HINT in command.traits or (Trait.HINT_AT_TERMINAL in command.traits and is_terminal()):
-        from adapters.command.hints import hint_for
-
         hint = hint_for(verb, args)
     module, _, function = command.handler.partition(":")
     # `importlib` would do the same, but is slow to import.
@@ -116,25 +119,19 @@ def _hint_at_interrupted_import() -> None:
     # Reading the state takes slow imports.
     if not os.path.exists(runtime_directory() / "import.lock") and not os.path.exists(f"{DATA_DIRECTORY}/weave-net"):
         return
-    from adapters.tools.migration import state
-
     if state.is_interrupted():
         print_stderr("The migration of this host from Weave Net was interrupted; run 'weave import' to complete it.")
 
 
 def _refuse_tokens(args: list[str]) -> None:
-    # Most commands never need this import.
-    if any("weave1" in arg.lower() or "weave2" in arg.lower() for arg in args):
-        from adapters.shared.join_token import MISPLACED, resembles_token
-
-        if any(map(resembles_token, args)):
-            raise Failure(MISPLACED)
+    # The first condition spares most commands the import.
+    has_prefix = any("weave1" in arg.lower() or "weave2" in arg.lower() for arg in args)
+    if has_prefix and any(map(resembles_token, args)):
+        raise Failure(MISPLACED)
 
 
 def _help(args: list[str]) -> int:
     """Print a command's summary, usage and example, or the list of commands. `--all` leaves nothing out."""
-    from adapters.command import help
-
     is_complete, verb = "--all" in args, next((arg for arg in args if arg != "--all"), "")
     if verb and verb not in COMMANDS:
         return _unknown(verb)
@@ -145,8 +142,6 @@ def _help(args: list[str]) -> int:
 
 
 def _unknown(verb: str) -> int:
-    from adapters.shared.options.go_flags import closest
-
     print_stderr(f"Unknown weave command '{printable(verb)}'")
     suggestion = closest(verb, COMMANDS)
     hint = EQUIVALENTS.get(verb) or (f"Did you mean 'weave {suggestion}'?" if suggestion else "")
@@ -156,8 +151,6 @@ def _unknown(verb: str) -> int:
 
 def _usage(text: str, verb: str = "") -> int:
     """Print an error and a command's usage, or the list of commands, to standard error."""
-    from adapters.command.help import overview, usage_of
-
     usage = usage_of(verb) if verb else overview()
     print_stderr((f"{text}\n{usage}" if text else usage).removesuffix("\n"))
     return 1

@@ -11,6 +11,10 @@ from pathlib import Path
 from adapters.shared.agent_client import OUTCOME_UNKNOWN, AgentError, query, send_request
 from adapters.shared.command_line import Failure, print_stderr
 from core.defaults import CONTROL_SOCKET, ENDPOINT, RUNTIME_DIRECTORY
+lazy from adapters.command import docker_queries
+lazy from adapters.shared.docker.client import DockerError, Missing
+lazy from adapters.shared.docker.sandbox import namespace_of
+lazy from adapters.shared.docker.workload import workload_form
 
 ADDRESS = r"(ip:|net:)?(\d{1,3}(\.\d{1,3}){3}/\d{1,2}|[0-9a-fA-F:]*:[0-9a-fA-F:.]*/\d{1,3})"
 """Matches an address or a subnet in CIDR notation."""
@@ -151,13 +155,8 @@ def container_of(arg: str, *, must_exist: bool = True) -> Container:
 
 
 def _docker_container(arg: str, *, must_exist: bool) -> Container:
-    from adapters.command.docker_queries import inspect, network_owner
-    from adapters.shared.docker.client import DockerError, Missing
-    from adapters.shared.docker.sandbox import namespace_of
-    from adapters.shared.docker.workload import workload_form
-
     try:
-        inspected = inspect(arg)
+        inspected = docker_queries.inspect(arg)
     except DockerError as error:
         if not must_exist:
             return Container(arg)
@@ -172,7 +171,7 @@ def _docker_container(arg: str, *, must_exist: bool) -> Container:
     host, domain = inspected.hostname, inspected.domainname
     fqdn = f"{host}.{domain}" if domain else host
     hosts_path, netns = inspected.hosts_path, namespace_of(inspected) if pid else ""
-    identity = network_owner(arg) if inspected.shares_network else ""
+    identity = docker_queries.network_owner(arg) if inspected.shares_network else ""
     container = Container(identity or inspected.id, netns)
     container.fqdn, container.hosts_path, container.hostname = fqdn if "." in fqdn else "", hosts_path, fqdn
     # A container that shares another's network namespace does not contribute its labels.
@@ -183,33 +182,24 @@ def _docker_container(arg: str, *, must_exist: bool) -> Container:
 
 def docker_id(arg: str) -> str:
     """Return the ID of a Docker container; empty if there is none, or Docker does not respond."""
-    from adapters.command.docker_queries import inspect
-    from adapters.shared.docker.client import DockerError
-
     try:
-        return inspect(arg).id
+        return docker_queries.inspect(arg).id
     except DockerError:
         return ""
 
 
 def docker_endpoints() -> Mapping[str, str]:
     """Map endpoint IDs to Docker container IDs; empty if Docker does not respond."""
-    from adapters.command.docker_queries import by_endpoint
-    from adapters.shared.docker.client import DockerError
-
     try:
-        return by_endpoint()
+        return docker_queries.by_endpoint()
     except DockerError:
         return {}
 
 
 def docker_state(container: str) -> tuple[str, str]:
     """Return a Docker container's state, empty if it does not exist, and the error if the query failed."""
-    from adapters.command.docker_queries import inspect
-    from adapters.shared.docker.client import DockerError, Missing
-
     try:
-        status = inspect(container).state.status
+        status = docker_queries.inspect(container).state.status
     except Missing:
         return "", ""
     except DockerError as error:

@@ -12,6 +12,8 @@ import re
 from adapters.command.common import control_socket
 from adapters.shared.agent_client import AgentError, query
 from core.defaults import ENDPOINT
+lazy from adapters.command import docker_queries
+lazy from adapters.shared.docker.client import DockerError
 
 LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
 """Matches the ID of a Docker container, or of its endpoint on a Docker network."""
@@ -49,11 +51,8 @@ def workload_names() -> dict[str, str]:
 
 
 def _names_in_docker() -> dict[str, str]:
-    from adapters.command.docker_queries import names
-    from adapters.shared.docker.client import DockerError
-
     try:
-        return names()
+        return docker_queries.names()
     except DockerError:
         return {}
 

@@ -11,8 +11,9 @@ import socket
 from collections.abc import Collection, Mapping
 from itertools import pairwise
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, Any
 from urllib.parse import quote
+lazy import ssl
 
 from adapters.shared.docker.api_version import docker_field, exchange_with_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
@@ -29,9 +30,7 @@ from adapters.shared.docker.unattached_containers import (
 )
 from core.defaults import DOCKER_ADDRESS
 from core.formats.numbers import whole_number
-
-if TYPE_CHECKING:
-    import ssl
+lazy from adapters.shared.docker.tls import of_client, of_daemon
 
 PORT_DEFAULT, PORT_MAX = 2375, 65_535
 TIMEOUT_S = 20.0
@@ -61,8 +60,6 @@ def check_client(env: Mapping[str, str]) -> None:
     args = env.get("DOCKER_CLIENT_ARGS", "").split()
     if not args:
         return
-    from adapters.shared.docker.tls import of_daemon
-
     daemon = address(env)
     if of_daemon(args, "") is None:
         return
@@ -283,9 +280,6 @@ def _tls(daemon: str) -> ssl.SSLContext | None:
     """Return the TLS context for a daemon, or None if it uses no TLS. Raises: DockerError."""
     if daemon.startswith("unix://"):
         return None
-    # Imported here because it takes longer to load than most commands run.
-    from adapters.shared.docker.tls import of_client, of_daemon
-
     home = os.environ.get("DOCKER_CERT_PATH") or os.path.expanduser("~/.docker")
     # The client's TLS options have the same names as the daemon's.
     tls = of_daemon(os.environ.get("DOCKER_CLIENT_ARGS", "").split(), home) or of_client(os.environ)

@@ -33,6 +33,22 @@ from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.journal_query import JOURNAL_FILE
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
 from core.defaults import PROXY_SOCKET, SHORT_ID_SIZE
+lazy from adapters.command import docker_env, docker_release, reset_preview, tool_hooks
+lazy from adapters.command.docker_queries import containers_by_network
+lazy from adapters.command.help import framed
+lazy from adapters.command.launch import container, join_commands, running_agent, start, systemd
+lazy from adapters.command.launch.exclusive import exclusive
+lazy from adapters.command.launch.set_options import set_options as change_options
+lazy from adapters.command.launch.set_password import set_password as change_password
+lazy from adapters.command.launch.token import JOINED, expanded, take_invitation
+lazy from adapters.command.launch.upgrade import upgrade as upgrade_agent
+lazy from adapters.command.reset_open_ports import open_ports_refusal
+lazy from adapters.command.reset_warnings import reset_warnings
+lazy from adapters.shared import password
+lazy from adapters.shared.options.docker_plugin import PluginOptions
+lazy from adapters.shared.options.kubernetes import with_environment
+lazy from adapters.shared.options.settings import help_text, short_help_text
+lazy from adapters.shared.saved_config import SavedConfig
 
 PROXY_IN_USE = """\
 WARNING: It appears that your environment is configured to use the Weave Docker API proxy.
@@ -59,11 +75,8 @@ def launch(args: list[str]) -> int:
     """Start an agent that keeps running after this command has exited. Raises: Failure."""
     if _is_help(args):
         return _show_options("launch", args)
-    from adapters.command.launch import start, token
-    from adapters.shared.options.kubernetes import with_environment
-
     password, args = _password("launch", with_environment(args, os.environ))
-    invitation, args = token.take_invitation(args)
+    invitation, args = take_invitation(args)
     with _replacing_agent():
         return start.launch(args, password, invitation)
 
@@ -72,9 +85,6 @@ def agent(args: list[str]) -> int:
     """Run the agent in the foreground, replacing this process. Raises: Failure."""
     if _is_help(args):
         return _show_options("agent", args)
-    from adapters.shared import password
-    from adapters.shared.options.kubernetes import with_environment
-
     if not {password.FD_OPTION, password.KEY_FILE_OPTION} & set(args):
         # If there is a password, the agent gets it in a pipe.
         args = _without_password(AGENT, "agent", with_environment(args, os.environ))
@@ -83,8 +93,6 @@ def agent(args: list[str]) -> int:
 
 def stop(args: list[str]) -> int:
     """Stop the agent and its helper processes."""
-    from adapters.command.launch import container, systemd
-
     Arguments("stop", args).expect()
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
@@ -96,8 +104,6 @@ def stop(args: list[str]) -> int:
         if pid is None:
             print("Weave is not running (ignore on Kubernetes).", file=sys.stderr)
         else:
-            from adapters.command import docker_env
-
             if not is_terminal() and docker_env.is_in_use(control_socket(), os.environ):
                 print(PROXY_IN_USE, file=sys.stderr)
             request_best_effort("POST", "/stop")
@@ -109,13 +115,6 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
-    from adapters.command import reset_preview, tool_hooks
-    from adapters.command.docker_release import release_networks
-    from adapters.command.launch import container, running_agent, systemd
-    from adapters.command.reset_open_ports import open_ports_refusal
-    from adapters.command.reset_warnings import reset_warnings
-    from adapters.shared.options.docker_plugin import PluginOptions
-
     parsed = Arguments("reset", args)
     parsed.expect()
     is_forced = parsed.has("--force")
@@ -149,7 +148,7 @@ def reset(args: list[str]) -> int:
         if pid is None:
             _warn_of_attached(agent_process.last_options(runtime))
         elif (plugin := settings.of(PluginOptions)) is not None:
-            release_networks(plugin)
+            docker_release.release_networks(plugin)
         if not container.end(runtime) and pid is not None:
             request_best_effort("POST", "/stop")
             agent_process.end(pid)
@@ -162,42 +161,33 @@ def reset(args: list[str]) -> int:
 
 def upgrade(args: list[str]) -> int:
     """Replace the agent with the installed version. Raises: Failure."""
-    from adapters.command.launch import upgrade
-
     password, args = _password("upgrade", args)
     parsed = Arguments("upgrade", args)
     parsed.expect()
     with _replacing_agent():
-        return upgrade.upgrade(
+        return upgrade_agent(
             runtime_directory(), password, force=parsed.has("--force"), is_dry_run=parsed.has("--dry-run")
         )
 
 
 def set_options(args: list[str]) -> int:
     """Change some options of the agent, and keep the others. Raises: Failure."""
-    from adapters.command.launch.set_options import set_options
-
     password, args = _password("set", args)
     with _replacing_agent():
-        return set_options(runtime_directory(), args, password)
+        return change_options(runtime_directory(), args, password)
 
 
 def set_password(args: list[str]) -> int:
     """Replace the agent with one that has other passwords. Raises: Failure."""
-    from adapters.command.launch.set_password import set_password
-    from adapters.command.launch.token import JOINED, take_invitation
-
     password, args = _password("set-password", args)
     invitation, args = take_invitation(args)
     Arguments("set-password", [arg for arg in args if arg != JOINED]).expect()
     with _replacing_agent():
-        return set_password(runtime_directory(), password, is_token=JOINED in args, invitation=invitation)
+        return change_password(runtime_directory(), password, is_token=JOINED in args, invitation=invitation)
 
 
 def token(args: list[str]) -> int:
     """Print the command with which another host joins this one, or a token with a new password. Raises: Failure."""
-    from adapters.command.launch import join_commands
-
     with _as_failure():
         show(join_commands.token_command(args))
     return 0
@@ -205,8 +195,6 @@ def token(args: list[str]) -> int:
 
 def invite(args: list[str]) -> int:
     """Print the command with which another host joins a locked network, or manage invitations. Raises: Failure."""
-    from adapters.command.launch import join_commands
-
     password, args = _password("invite", args)
     with _as_failure():
         show(join_commands.invite_command(args, password))
@@ -226,17 +214,12 @@ def _as_failure() -> Iterator[None]:
 
 @contextmanager
 def _replacing_agent() -> Iterator[None]:
-    from adapters.command.launch.exclusive import exclusive
-
     with exclusive(runtime_directory()), _as_failure():
         yield
 
 
 def _save_configuration(runtime: Path) -> bool:
     """Complete the saved configuration with what only the running agent and the unit know; False if that fails."""
-    from adapters.command.launch import running_agent
-    from adapters.shared.saved_config import SavedConfig
-
     if systemd_unit.is_inside():
         # The unit's launch file survives 'systemctl stop'.
         return True
@@ -280,9 +263,6 @@ def _has_proxied_containers() -> bool:
 
 def _warn_of_attached(options: list[str]) -> None:
     """Warn about containers on the plugin's networks, which Docker cannot manage without the plugin."""
-    from adapters.command.docker_queries import containers_by_network
-    from adapters.shared.options.docker_plugin import PluginOptions
-
     try:
         plugin = settings_of(options).of(PluginOptions)
     except Failure:
@@ -300,8 +280,6 @@ def _warn_of_attached(options: list[str]) -> None:
 
 def _password(verb: str, args: list[str]) -> tuple[str, list[str]]:
     """Return the password, empty for none, and the other arguments. Re-executes if `ps` could show the password."""
-    from adapters.shared import password
-
     if args[:1] != [password.FD_OPTION]:
         return "", _without_password(COMMAND, verb, args)
     try:
@@ -313,13 +291,10 @@ def _password(verb: str, args: list[str]) -> tuple[str, list[str]]:
 
 def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
     """Return the arguments if there is no password; otherwise execute `module` with the password in a pipe."""
-    from adapters.command.launch import token
-    from adapters.shared import password
-
     # The unit's agent must still start with a faulty defaults file that it has run with so far. It raises an alarm.
     is_strict = verb != "agent" or not systemd_unit.is_inside()
     with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "agent", "set-password")
-    args = token.expanded(
+    args = expanded(
         args, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark, with_options=verb == "launch", warn=warn
     )
     try:
@@ -336,8 +311,5 @@ def _is_help(args: list[str]) -> bool:
 
 
 def _show_options(verb: str, args: list[str]) -> int:
-    from adapters.command.help import framed
-    from adapters.shared.options.settings import help_text, short_help_text
-
     print(framed(verb, help_text(verb) if "--all" in args else short_help_text(verb)), end="")
     return 0

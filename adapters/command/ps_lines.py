@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from adapters.shared.container_ids import DOCKER_ID
 from core.defaults import ENDPOINT, SHORT_ID_SIZE
+lazy from adapters.command.docker_queries import network_owner
 
 
 def with_containers(text: str, fetch_containers: Callable[[], Mapping[str, str]]) -> str:
@@ -51,8 +52,6 @@ def _of_owner(lines: Sequence[tuple[str, str]], identity: str) -> list[tuple[str
     """Return the lines of the container whose network a Docker container uses."""
     if not DOCKER_ID.fullmatch(identity):
         return []
-    from adapters.command.docker_queries import network_owner
-
     owner = network_owner(identity)
     return [(name, rest) for name, rest in lines if name == owner]
 

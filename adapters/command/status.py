@@ -17,13 +17,18 @@ from adapters.command.common import (
     request_or_fail,
     send_request_raw,
 )
-from adapters.command.container_names import SHORT_SIZE, container_names, with_names
+from adapters.command.container_names import SHORT_SIZE, container_names, with_names, workload_names
 from adapters.shared.agent_client import AgentError, RouteNotFound, fetch_version
 from adapters.shared.command_line import Failure, is_terminal
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.http_message import quoted
 from core.defaults import SHORT_ID_SIZE
 from core.version import VERSION
+lazy from adapters.command import history
+lazy from adapters.command.policy import may_reach
+lazy from adapters.command.ps_lines import ps_lines, with_containers
+lazy from adapters.command.status_summaries import status_summary
+lazy from adapters.command.status_verdict import status_with_verdict
 
 
 def version(args: list[str]) -> str:
@@ -45,8 +50,6 @@ def status(args: list[str]) -> str:
     if not args:
         if not is_terminal():
             return with_names(f"\n{request_or_fail('GET', '/status')}\n")
-        from adapters.command.status_verdict import status_with_verdict
-
         return with_names(status_with_verdict())
     try:
         text = with_names(send_request_raw("GET", f"/status/{quoted(args[0])}"))
@@ -56,8 +59,6 @@ def status(args: list[str]) -> str:
         raise Failure(str(error)) from error
     if not is_terminal():
         return text
-    from adapters.command.status_summaries import status_summary
-
     return status_summary(args[0], text)
 
 
@@ -84,8 +85,6 @@ def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
 
     Requested containers are shown under the name that was passed. Raises: UsageError, Failure.
     """
-    from adapters.command.ps_lines import ps_lines, with_containers
-
     text = with_containers(request_or_fail("GET", "/ps"), docker_endpoints)
     pods = _pods_in(text, args)
     containers = {name: container for container, name in pods.items()}
@@ -102,8 +101,6 @@ def _pods_in(text: str, args: list[str]) -> dict[str, str]:
     local_ids = {line.partition(" ")[0]: None for line in text.splitlines()}
     if not any(DOCKER_ID.fullmatch(container) for container in local_ids) and not any("/" in arg for arg in args):
         return {}
-    from adapters.command.container_names import workload_names
-
     return {container: name for container, name in workload_names().items() if container in local_ids}
 
 
@@ -118,8 +115,6 @@ def why(args: list[str]) -> str:
     if len(parsed.expect(optional=2)) == 2:
         if parsed.has("--json"):
             raise parsed.error("--json is not available for a connection")
-        from adapters.command.policy import may_reach
-
         return may_reach(*parsed.operands)
     return _query_history("why", args)
 
@@ -173,8 +168,6 @@ def _ps(args: list[str]) -> str:
 
 
 def _query_history(verb: str, args: list[str]) -> str:
-    from adapters.command import history
-
     try:
         answer = history.VERBS[verb](args, send_request_raw)
     except history.QueryFailed as error:

@@ -4,23 +4,19 @@ These commands belong to the network, and so import no tool themselves. This fil
 a tool only when its hook is called.
 """
 
+lazy from adapters.tools.compose import host_directory, stranded_projects
+
 
 def prepare_for_plugin(docker: str) -> None:
     """Create the directory that `weave compose-up` needs on a host with the Docker plugin. Never fails."""
-    from adapters.tools.compose import host_directory
-
     host_directory.prepare(docker)
 
 
 def preview_reset() -> str:
     """Return the lines of a reset's preview that name the placed Compose projects; empty if there is none."""
-    from adapters.tools.compose import stranded_projects
-
     return stranded_projects.preview()
 
 
 def before_reset() -> None:
     """Leave a script for each placed Compose project, which runs it without weavenet. Never fails."""
-    from adapters.tools.compose import stranded_projects
-
     stranded_projects.leave_scripts()

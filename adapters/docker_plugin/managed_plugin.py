@@ -17,7 +17,6 @@ import sys
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from adapters.shared.agent_process import MANAGED_PLUGIN
 from adapters.shared.children.environment import helper_environment
@@ -25,8 +24,10 @@ from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.password import FD_OPTION, VARIABLE, PasswordError, split, to_pipe, without_passwords
 from core.defaults import CONTROL_SOCKET
 
-if TYPE_CHECKING:
-    from adapters.shared.options.docker_plugin import PluginOptions
+# These are slow to load, and Docker waits only 30 seconds for the driver.
+lazy from adapters.shared.log import LEVELS
+lazy from adapters.shared.options.docker_plugin import DRIVER, GLOBAL, STATE, DriverSocket, PluginOptions
+lazy from adapters.shared.peer_name import derived_peer_name
 
 HOST = Path("/host")
 """Where the host's directories are mounted; see packaging/docker_plugin.py."""
@@ -40,9 +41,6 @@ STOP_S = 8.0
 
 def agent_args(env: Mapping[str, str]) -> list[str]:
     """Return the options of the agent."""
-    # Imported lazily because it is slow, and Docker waits only 30 seconds for the driver.
-    from adapters.shared.peer_name import derived_peer_name
-
     # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. The default metrics address
     # has the port that the status API uses on loopback by default.
     args = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns", "--status-addr="]
@@ -55,9 +53,6 @@ def agent_args(env: Mapping[str, str]) -> list[str]:
 
 def driver_options(env: Mapping[str, str], listener: int) -> PluginOptions:
     """Return the options of the driver; `listener` is the descriptor of its socket."""
-    from adapters.shared.log import LEVELS
-    from adapters.shared.options.docker_plugin import DRIVER, GLOBAL, STATE, DriverSocket, PluginOptions
-
     level = env.get("LOG_LEVEL") or ""
     return PluginOptions(
         drivers=(DriverSocket(DRIVER, GLOBAL, SOCKET, listener),),

@@ -17,6 +17,7 @@ from pathlib import Path
 from adapters.shared.join_token import FORM, resembles_token
 from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.password_mistakes import password_warning
+lazy from adapters.shared.options.settings import value_options
 
 FILE = Path("/etc/default/weave")
 ARGUMENTS, JOIN = "WEAVE_ARGS", "WEAVE_JOIN"
@@ -111,9 +112,6 @@ class Defaults:
 
     def _passwords_in_comments(self) -> Iterator[str]:
         """Yield a message for each comment that admits hosts. Ignoring it would lock out those that rely on it."""
-        # This import is slow, and the quick commands import this module.
-        from adapters.shared.options.settings import value_options
-
         text, args = f"{FILE}: systemd does not remove the comment in", self.arguments
         comment = args[len(self.without_comment(args, value_options())) :]
         if any(_sets_password(re.sub("^--?old-", "--", arg)) for arg in comment):

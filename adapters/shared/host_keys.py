@@ -11,14 +11,12 @@ because commands write that back as a whole, which must never undo what the agen
 import json
 from hashlib import blake2b
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy from nacl.signing import SigningKey
 
 from adapters.shared.atomic_file import atomic_update
 from adapters.shared.join_token import FINGERPRINT_SIZE, Invitation
 from core.membership.lock.saved_state import SavedAccessList, locks_in
-
-if TYPE_CHECKING:
-    from nacl.signing import SigningKey
 
 HOST_KEY, INVITATION, ACCESS_LIST = FILES = ("host-key", "invitation", "access-list.json")
 SEED_SIZE = 32
@@ -31,8 +29,6 @@ def fingerprint(public_key: bytes) -> str:
 
 def invitation_key(secret: bytes) -> SigningKey:
     """Return the key with which the holder of an invitation signs. Its fingerprint is the invitation's ID."""
-    from nacl.signing import SigningKey
-
     return SigningKey(blake2b(secret, digest_size=SEED_SIZE, person=b"weave invitation").digest())
 
 

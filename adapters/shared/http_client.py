@@ -12,7 +12,9 @@ import os
 import socket
 import struct
 from collections.abc import AsyncIterator
-from typing import IO, TYPE_CHECKING
+from typing import IO
+lazy import asyncio
+lazy import ssl
 
 from adapters.shared import http_message
 from adapters.shared.http_message import BAD as BAD
@@ -20,10 +22,6 @@ from adapters.shared.http_message import NOT_FOUND as NOT_FOUND
 from adapters.shared.http_message import PIECE_SIZE, head_of, parse_field, parse_response, read_response
 from adapters.shared.http_message import Answer as Answer
 from adapters.shared.http_message import RequestError as RequestError
-
-if TYPE_CHECKING:
-    import asyncio
-    import ssl
 
 CONNECT_TIMEOUT_S = 3
 LINE_SIZE_MAX = 1024 * 1024
@@ -95,8 +93,6 @@ async def response_field_async(
 
 async def lines(address: str, path: str, *, context: ssl.SSLContext | None = None) -> AsyncIterator[bytes]:
     """Yield the lines of a streaming response. Raises: OSError; RequestError with the body of an error response."""
-    import asyncio
-
     reader, writer = await _open(address, context)
     try:
         writer.write(head_of("GET", path, 0, ""))
@@ -147,8 +143,6 @@ def _receive_to_end(connection: socket.socket) -> bytes:
 
 
 async def _round_trip(address: str, request: bytes, timeout_s: float | None, context: ssl.SSLContext | None) -> bytes:
-    import asyncio
-
     async with asyncio.timeout(timeout_s):
         reader, writer = await _open(address, context)
         try:
@@ -159,8 +153,6 @@ async def _round_trip(address: str, request: bytes, timeout_s: float | None, con
 
 
 async def _open(address: str, context: ssl.SSLContext | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    import asyncio
-
     if address.startswith("unix://"):
         return await asyncio.open_unix_connection(address.removeprefix("unix://"), limit=LINE_SIZE_MAX)
     host, port = host_and_port(address)

@@ -14,6 +14,8 @@ import resource
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
+lazy from nacl.pwhash import argon2id
+
 from adapters.shared.command_line import exec_program
 from adapters.shared.join_token import Invitation, resembles_token
 from adapters.shared.options.go_flags import LaunchArguments
@@ -98,8 +100,6 @@ def _key(password: str) -> bytes:
     The handshake allows no offline guessing. The slow derivation is a second line of defence, against an attacker who
     has read the key from an agent's memory or can one day compute discrete logarithms. Source: Argon2id (RFC 9106).
     """
-    from nacl.pwhash import argon2id
-
     return bytes(
         argon2id.kdf(
             KEY_SIZE,

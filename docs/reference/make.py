@@ -11,6 +11,16 @@ from unittest import mock
 
 import yaml
 
+from adapters.agent.http.metrics import reference_page
+from adapters.command.help import description_of, options_of, synopsis_of
+from adapters.command.table import COMMANDS, GROUPS, PLACEHOLDERS
+from adapters.shared.options.settings import help_text
+from adapters.tools.lab.command import help_text as lab_help_text
+from core.facts.recovery import RULES
+from core.facts.types import KINDS
+from core.version import VERSION
+from sim.cli import help_text as sim_help_text
+
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 SIM = (
@@ -53,9 +63,6 @@ def facts() -> str:
 
 
 def _fact_recovery() -> list[str]:
-    from core.facts.recovery import RULES
-    from core.facts.types import KINDS
-
     lines = [
         "## Recovery",
         "",
@@ -69,8 +76,6 @@ def _fact_recovery() -> list[str]:
 
 def cli() -> str:
     """Return `cli.md`."""
-    from adapters.command.table import GROUPS, PLACEHOLDERS
-
     lines = ["# The weave command line", "", "| Group | Commands |", "|---|---|"]
     for title, group in GROUPS.items():
         lines.append(f"| {title} | {', '.join(f'[`{verb}`](#weave-{verb})' for verb in group)} |")
@@ -86,11 +91,6 @@ def cli() -> str:
 
 def _section(verb: str) -> str:
     """Return a command's section of `cli.md`."""
-    from adapters.command.help import description_of, options_of, synopsis_of
-    from adapters.command.table import COMMANDS
-    from adapters.tools.lab.command import help_text as lab_help_text
-    from sim.cli import help_text as sim_help_text
-
     description = re.sub(r"(?<!\w)'([^']+)'|(<\w+>)", lambda match: f"`{match[1] or match[2]}`", description_of(verb))
     parsers = {"lab": lab_help_text, "sim": sim_help_text}
     if verb in parsers:
@@ -124,8 +124,6 @@ def _without_repeated_options(usage: str) -> str:
 
 def metrics() -> str:
     """Return `metrics.md`."""
-    from adapters.agent.http.metrics import reference_page
-
     return reference_page()
 
 
@@ -157,10 +155,6 @@ def http() -> str:
 
 def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
-    from adapters.command.help import description_of, synopsis_of
-    from adapters.command.table import GROUPS, PLACEHOLDERS
-    from core.version import VERSION
-
     commands = ""
     for title, group in GROUPS.items():
         commands += f".SH {title.upper()}\n"
@@ -180,8 +174,6 @@ def man() -> str:
 
 
 def _launch_options(columns: int) -> str:
-    from adapters.shared.options.settings import help_text
-
     return _from_argparse(help_text, columns).partition("options:\n")[2]
 
 

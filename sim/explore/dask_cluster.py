@@ -5,11 +5,14 @@ run the same code as the client, isolates seeds that kill their worker, and subm
 workers busy.
 """
 
+import importlib.util
 import logging
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import islice
 from typing import Any
+
+lazy from distributed import Client, KilledWorker, as_completed
 
 from sim.explore.local_workers import EngineError
 from sim.explore.results import Finding, Lost, code_id, find, finding_of, text_of
@@ -60,11 +63,9 @@ class Cluster:
 
     def _connect(self) -> Any:
         """Connect, and wait for a worker. Returns Any because the package is optional. Raises: EngineError."""
-        try:
-            from distributed import Client
-        except ImportError as error:
+        if importlib.util.find_spec("distributed") is None:
             text = "--engine dask needs the package 'distributed': run pip install '.[dask]' in the source directory"
-            raise EngineError(text) from error
+            raise EngineError(text)
         # Closed connections are reported by this module instead.
         logging.getLogger("distributed").setLevel(logging.CRITICAL)
         try:
@@ -81,8 +82,6 @@ class Cluster:
         return client
 
     def _run(self, client: Any, shards: Iterator[tuple[int, ...]]) -> Iterator[Finding | Lost]:
-        from distributed import as_completed
-
         threads = sum(client.nthreads().values())
         running = {self._submit(client, shard): shard for shard in islice(shards, threads * TASKS_PER_THREAD)}
         done = as_completed(list(running), loop=client.loop)
@@ -108,8 +107,6 @@ class Cluster:
 
     def _result(self, future: Any) -> list[Finding] | str:
         """Return the findings of a task, or the reason if its workers died. Raises: EngineError."""
-        from distributed import KilledWorker
-
         try:
             return [finding_of(text) for text in future.result()]
         except KilledWorker as error:

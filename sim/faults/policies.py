@@ -15,6 +15,9 @@ from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import Host
 
+# The rest of the simulator runs without PyYAML, as in `make demo-sim`.
+lazy from core.policy.parse_yaml import documents_of
+
 POLICIES_MAX = 6
 """Small, so that most changes affect an existing policy."""
 LABELS = ("app=a", "app=b", "tier=x")
@@ -99,9 +102,6 @@ class ApplyPolicyYaml(HostAction):
 
     def documents(self) -> tuple[str, ...]:
         """Return the documents as JSON. Raises: PolicyError if every agent would reject them."""
-        # The rest of the simulator runs without PyYAML, as in `make demo-sim`.
-        from core.policy.parse_yaml import documents_of
-
         parsed = list(documents_of(self.text.encode(errors="surrogatepass"), "the text"))
         if not any(isinstance(document, dict) for document in parsed):
             raise PolicyError("there is no policy in the text: pass the contents of a policy file, not its name")

@@ -31,7 +31,9 @@ def test_source_tree_follows_the_import_and_determinism_rules() -> None:
         ("core/x.py", "from datapath import links"),
         ("core/x.py", "from sim.world.kernel import FakeKernel"),
         ("core/x.py", "from .types import Cidr"),
-        ("core/x.py", "from __future__ import annotations\nif TYPE_CHECKING:\n    import aiohttp"),
+        ("core/x.py", "from __future__ import annotations"),
+        ("core/x.py", "if TYPE_CHECKING:\n    import msgpack"),
+        ("core/x.py", "def f():\n    import msgpack"),
         ("datapath/x.py", "from adapters import agent"),
         ("datapath/x.py", "from crdt.store import Store"),
         ("datapath/x.py", "import aiohttp"),
@@ -39,26 +41,26 @@ def test_source_tree_follows_the_import_and_determinism_rules() -> None:
         ("adapters/x.py", "import datapath.devices.bridge_and_vxlan"),
         ("adapters/agent/mesh/agent.py", "import datapath.devices.bridge_and_vxlan"),
         ("adapters/command/x.py", "from adapters.agent.loop import Loop"),
-        ("adapters/command/x.py", "def f():\n    from adapters import agent"),
+        ("adapters/command/x.py", "lazy from adapters import agent"),
         ("adapters/agent/main.py", "from datapath.driver import Driver"),
         ("adapters/agent/wiring/host.py", "from adapters.docker_proxy.rewrite_create import rewrite"),
         ("adapters/shared/x.py", "import adapters.command.common"),
         ("adapters/command/launch/start.py", "from adapters.tools.compose import host_directory"),
-        ("adapters/command/lifecycle.py", "def f():\n    from adapters import tools"),
+        ("adapters/command/lifecycle.py", "lazy from adapters import tools"),
         ("adapters/command/cli.py", "import adapters.tools.lab.command"),
         ("adapters/command/tool_hooks.py", "from adapters.tools.compose import host_directory"),
         ("adapters/agent/x.py", "from adapters.tools.migration import state"),
         ("adapters/shared/x.py", "from adapters.tools.compose import files"),
         ("adapters/tools/lab/x.py", "from adapters.agent.loop import Loop"),
-        ("adapters/command/common.py", "def f():\n    import sim.cli"),
+        ("adapters/command/common.py", "lazy import sim.cli"),
         ("adapters/x.py", "import pyroute2"),
-        ("adapters/x.py", "def f():\n    import sim.world.world"),
+        ("adapters/x.py", "lazy import sim.world.world"),
         ("adapters/command/cli.py", "import sim.world.world"),
         ("sim/x.py", "from adapters.agent.loop import Loop"),
         ("sim/x.py", "import datapath"),
-        ("sim/x.py", "def f():\n    import distributed"),
+        ("sim/x.py", "lazy import distributed"),
         ("sim/explore/dask_cluster.py", "import distributed"),
-        ("core/x.py", "def f():\n    import distributed"),
+        ("core/x.py", "lazy import distributed"),
         ("bench/x.py", "from tests import helpers"),
         ("adapters/x.py", "import requests"),
         ("core/views/policy_report/x.py", "from core.policy.explain import Port, policy_verdict"),
@@ -82,13 +84,13 @@ def test_import_that_violates_the_layering_is_reported(path: str, source: str) -
         ("adapters/agent/x.py", "from adapters.agent import main\nfrom adapters.shared.log import Log"),
         (
             "adapters/command/cli.py",
-            "import argparse\ndef f():\n    import sim.command\n    import adapters.tools.lab.command",
+            "import argparse\nlazy import sim.command\nlazy import adapters.tools.lab.command",
         ),
         ("adapters/tools/lab/command.py", "import subprocess\nfrom adapters.tools.lab.file import Lab"),
         ("adapters/tools/compose/x.py", "from adapters.command.arguments import Arguments"),
-        ("adapters/command/tool_hooks.py", "def f():\n    from adapters.tools.compose import host_directory"),
+        ("adapters/command/tool_hooks.py", "lazy from adapters.tools.compose import host_directory"),
         ("sim/x.py", "import random\nfrom core.types import Cidr\nrandom.Random(1).random()"),
-        ("sim/explore/dask_cluster.py", "def f():\n    from distributed import Client"),
+        ("sim/explore/dask_cluster.py", "lazy from distributed import Client"),
         ("tests/x.py", "import hypothesis, sim, datapath, adapters"),
         ("bench/x.py", "import adapters.tools.lab.command, sim.world.world, time"),
     ],
@@ -112,7 +114,7 @@ def test_import_that_follows_the_layering_is_accepted(path: str, source: str) ->
         "import uuid",
         "import secrets",
         "import subprocess",
-        "def f():\n    import time",
+        "lazy import time",
         "import random\nrandom.random()",
         "import random\nx = random.choice",
         "import random\nrandom.Random()",
@@ -174,10 +176,10 @@ def test_code_that_does_not_depend_on_set_order_is_accepted(source: str) -> None
     assert problems_of("core/x.py", source) == []
 
 
-def test_an_entry_point_imports_only_the_standard_library_at_module_level() -> None:
+def test_an_entry_point_imports_only_the_standard_library_eagerly() -> None:
     path = "adapters/command/cli.py"
     assert problems_of(path, "import argparse, json, socket") == []
-    assert problems_of(path, "def main():\n    import aiohttp") == []
+    assert problems_of(path, "lazy import aiohttp") == []
     for source in ("import aiohttp", "from adapters.command import client", "try:\n    import msgpack\nfinally: pass"):
         assert problems_of(path, source)
 

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from adapters.command.cli import main
 from adapters.tools.compose.transfer.ssh import RECEIVER
 
 ROOT = Path(__file__).parents[2]
@@ -47,8 +48,6 @@ def test_a_movable_module_is_run_by_its_current_name() -> None:
 
 
 def test_installed_scripts_find_the_commands_main_function() -> None:
-    from adapters.command.cli import main
-
     assert callable(main)
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.launch.token import decode
+from tests.docs import podman_5
 from tests.docs.example_runner import DOCS, ROOT, run_example, run_page
 from tests.docs.example_runner import pytestmark as pytestmark
 from tests.docs.examples import Example, examples
@@ -138,8 +139,6 @@ def _check_messages(host1: Shell, host2: Shell, token: str) -> None:
 
 
 def _set_up_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitStack) -> None:
-    from tests.docs import podman_5
-
     try:
         setup = podman_5.prepare(machines, host)
     except podman_5.UnavailableError as error:

@@ -4,10 +4,13 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.docker.image_world import agent_image
 from tests.kubernetes.add_on import NetworkedCluster
 from tests.kubernetes.cluster_world import NODES
 from tests.kubernetes.pods import pod, ready_pods
+from tests.kubernetes.programs import programs
 from tests.kubernetes.releases import Programs
+from tests.support.download_cache import UnavailableError
 from tests.support.privileges import why_unprivileged
 
 BRIDGE = {
@@ -31,9 +34,6 @@ def binaries() -> Programs:
     """The programs of Kubernetes. Skips the test if this machine cannot run a cluster."""
     if reason := why_unprivileged():
         pytest.skip(reason)
-    from tests.kubernetes.programs import programs
-    from tests.support.download_cache import UnavailableError
-
     try:
         return programs()
     except UnavailableError as error:
@@ -48,8 +48,6 @@ def network(binaries: Programs) -> Iterator[NetworkedCluster]:
     uses Debian's containerd configuration. The last previously used another CNI plugin, and still has a pod called
     `before` on that network.
     """
-    from tests.docker.image_world import agent_image
-
     _tested_releases.append(
         f"Kubernetes {binaries.release}{binaries.fallback_reason and f', because {binaries.fallback_reason}'}"
     )

@@ -5,7 +5,6 @@ It sends the events of `adapters.agent.runtimes.docker` in the same order, to an
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from adapters.agent.runtimes.docker.declaration_files import watch_claimed
 from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY
@@ -35,9 +34,7 @@ from sim.world.names import netns_of
 from sim.world.world import World
 from tests.laws.compose_disks import Directory
 from tests.laws.compose_model import NETWORK
-
-if TYPE_CHECKING:
-    from tests.laws.compose_machine import Instance, Machine
+lazy from tests.laws.compose_machine import Instance, Machine
 
 ATTACH_MS, ATTACH_POLL_MS = 30_000, 20
 """How long Docker waits for an endpoint."""

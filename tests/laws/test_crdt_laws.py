@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from crdt import stream
 from crdt.fact import Change, Delta, Origin
 from crdt.intervals import IntervalMap
 from crdt.store import Joined, Store
@@ -17,8 +18,6 @@ KEYS = ("k0", "k1", "k2", "k3")
 @pytest.fixture(autouse=True, scope="module")
 def small_floor() -> object:
     """Keep only two tombstones, so that the floor advances even in short histories."""
-    from crdt import stream
-
     original = stream.DELETIONS_KEPT_MAX
     stream.DELETIONS_KEPT_MAX = 2
     yield

@@ -11,7 +11,7 @@ from core.events import RemovePeers
 from core.facts.keys import is_decided_key
 from core.facts.types import RingClaim, SeedAccepted, gone
 from core.ipam.allocation.leases import RemoteLeases
-from core.ipam.ring import owned_ranges
+from core.ipam.ring import owned_ranges, ring
 from core.ipam.ring.owned_ranges import Space
 from core.ipam.ring.space_grants import SpaceGrants
 from core.types import Address, Cidr, PeerName
@@ -307,8 +307,6 @@ def test_mutant_that_deletes_confirmed_grants_is_detected(monkeypatch: pytest.Mo
 
 def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mutant: like Weave Net's tokens, a claim extends to the next locally known claim instead of its own end."""
-    from core.ipam.ring import ring
-
     view = ring.Ring.view
     cache: weakref.WeakKeyDictionary = weakref.WeakKeyDictionary()
     """Caches the last view of each ring with its inputs, since it is read much more often than it changes."""

@@ -16,6 +16,14 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
+# Nothing of the product may load before the mutant has replaced its source.
+lazy import pytest
+
+lazy from sim.run import play, run_seed
+lazy from sim.scenario import Scenario
+lazy from sim.scenario_file import dump, load
+lazy from sim.shrink_liveness import shrink_failure, violation_of
+
 RUN_CPU_MAX_S = 120.0
 """Ends infinite loops, by killing the process with SIGPROF. The longest seeds take over ten seconds."""
 MEMORY_MAX = 4 << 30
@@ -89,8 +97,6 @@ def _replace_sources(sources: dict[str, str]) -> None:
 
 def _run_test(node_id: str) -> str:
     """Return the first failure of a test. Exit if it is missing or skipped, or if its setup fails."""
-    import pytest
-
     calls: list[pytest.CallInfo[None]] = []
 
     class Recorder:
@@ -106,18 +112,11 @@ def _run_test(node_id: str) -> str:
 
 
 def _replay(scenario: str) -> str:
-    from sim.run import play
-    from sim.scenario_file import load
-
     return _cause_of(play(load(scenario)).violation)
 
 
 def _search(job: Job) -> Outcome:
     """Return the first seed with an expected failure, and its shrunk scenario; otherwise the last other failure."""
-    from sim.run import run_seed
-    from sim.scenario import Scenario
-    from sim.scenario_file import dump
-    from sim.shrink_liveness import shrink_failure, violation_of
 
     def judge(scenario: Scenario, settle_us: int | None) -> str:
         _limit_next_run()

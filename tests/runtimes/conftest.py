@@ -3,15 +3,14 @@
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.kubernetes.images import BOX, PORT, make_images
 from tests.runtimes.cni_world import CniHost, lab
+from tests.runtimes.podman_world import Podman
 from tests.runtimes.runtime_world import Runtimes, need
-
-if TYPE_CHECKING:
-    from tests.runtimes.podman_world import Podman
+from tests.support.download_cache import UnavailableError
 
 
 @pytest.fixture(scope="session")
@@ -36,8 +35,6 @@ def runtimes(host: CniHost) -> Iterator[Runtimes]:
 @pytest.fixture(scope="session")
 def image(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """An archive with an image."""
-    from tests.kubernetes.images import make_images
-
     need("busybox")
     file = tmp_path_factory.mktemp("image") / "box.tar"
     make_images(file)
@@ -47,9 +44,6 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session")
 def podman(host: CniHost, image: Path) -> Iterator[Podman]:
     """Podman 5 on that host."""
-    from tests.runtimes.podman_world import Podman
-    from tests.support.download_cache import UnavailableError
-
     need("runc", "nft")
     # Podman rejects paths longer than 50 characters.
     with tempfile.TemporaryDirectory(prefix="weave-pod-") as directory:
@@ -67,7 +61,5 @@ def podman(host: CniHost, image: Path) -> Iterator[Podman]:
 @pytest.fixture(scope="session")
 def web(podman: Podman) -> str:
     """The ID of a long-running Podman 5 container: `web`, with the alias `www`, published on port 8098."""
-    from tests.kubernetes.images import BOX, PORT
-
     options = ("--name", "web", "--network", "weave", "--network-alias", "www", "--publish", f"8098:{PORT}")
     return podman.podman("run", "--detach", *options, BOX)

@@ -16,6 +16,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+lazy import yaml
+
 from adapters.agent.part import StartError
 from adapters.shared.input_files import read_bytes, read_text
 from adapters.shared.options.kubernetes import KubernetesOptions
@@ -144,13 +146,6 @@ def _parsed(path: str) -> Mapping[str, Any]:
         # JSON is YAML, too, and needs no library.
         config = json.loads(data)
     except ValueError, RecursionError:
-        try:
-            import yaml
-        except ImportError as error:
-            raise AccessError(
-                f"{path} is YAML, which needs the package pyyaml; or write it as JSON: 'kubectl config view --raw "
-                "--minify -o json'"
-            ) from error
         try:
             config = yaml.safe_load(data)
         except yaml.reader.ReaderError as error:

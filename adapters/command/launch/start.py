@@ -29,6 +29,8 @@ from adapters.shared.password import warnings_about, without_passwords
 from adapters.shared.peer_address import Lookup, start_lookups
 from adapters.shared.peer_name import rename_warning
 from core.wording.lists import abridged_set
+lazy from adapters.command.launch.repeated import repeated_launch_text
+lazy from adapters.command.launch.summary import greeting
 
 NO_PLUGIN = """\
 'docker run --net=weave' will not work: the network plugin needs Docker's Unix socket, and cannot use {}.
@@ -61,8 +63,6 @@ def launch(args: list[str], secret: str, invitation: Invitation | None = None) -
         _save_invitation(plan, secret, invitation)
         started = _start(plan, secret)
     if started is None:
-        from adapters.command.launch.repeated import repeated_launch_text
-
         print_stderr(repeated_launch_text(plan))
         if plan.prints_token and plan.previous.config.token:
             print_stderr("'weave token' prints the join line.")
@@ -83,8 +83,6 @@ def launch(args: list[str], secret: str, invitation: Invitation | None = None) -
     if plan.prints_token and not line:
         warn("the host uses its saved key, but has no join token, because its password has changed")
     if is_terminal():
-        from adapters.command.launch.summary import greeting
-
         show(greeting(settings, line))
     else:
         print(line or started)

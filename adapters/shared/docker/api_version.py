@@ -8,12 +8,10 @@ Source: "Versioning" in the Docker Engine API's specification.
 """
 
 import re
-from typing import IO, TYPE_CHECKING
+from typing import IO
+lazy import ssl
 
 from adapters.shared.http_client import Answer, exchange, response_field, response_field_async
-
-if TYPE_CHECKING:
-    import ssl
 
 PING, FIELD = "/_ping", b"api-version"
 VERSION = re.compile(r"[0-9]{1,4}\.[0-9]{1,4}")

@@ -8,16 +8,15 @@ library.
 import json
 import re
 from collections.abc import AsyncIterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import quote
+lazy import asyncio
+lazy import ssl
 
 from adapters.shared.docker.api_version import versioned_path
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import BAD, NOT_FOUND, Answer, RequestError, exchange_async, lines
-
-if TYPE_CHECKING:
-    import ssl
 
 NOT_MODIFIED = 304
 """The status for starting a running container, or for stopping a stopped one."""
@@ -81,8 +80,6 @@ class Docker:
         With `only_if_running`, a request never socket-activates a stopped daemon. This is for background requests that
         no user has made. It has no effect over TCP, because there is no way to see which process holds a remote port.
         """
-        import asyncio
-
         self.address = address
         """The daemon's address, as given."""
         self._context = context
@@ -287,8 +284,6 @@ class Docker:
 
     async def _check_running(self) -> None:
         """Raise DaemonStopped if `only_if_running` is set and a request would socket-activate the daemon."""
-        import asyncio
-
         holders = self._holders
         if holders is None or holders.is_holder_unchanged():
             return

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import assert_never
+lazy import tempfile
 
 from adapters.shared.atomic_file import naming
 from adapters.shared.command_line import Failure, print_stderr
@@ -153,9 +154,6 @@ class Runner:
 
     def _try_overrides(self, texts: Sequence[str]) -> None:
         """Let Compose read some overrides from the directory of the host's file."""
-        # A run that changes nothing does without this slow import.
-        import tempfile
-
         with tempfile.TemporaryDirectory(prefix=".trial-", dir=HOST_DIRECTORY) as directory:
             paths = [Path(directory, f"{index}.yaml") for index in range(len(texts))]
             for path, text in zip(paths, texts, strict=True):

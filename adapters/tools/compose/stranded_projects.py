@@ -19,6 +19,10 @@ from adapters.shared.docker.networks import NAMED_DRIVER
 from adapters.tools.compose import host_directory
 from adapters.tools.compose.stored_policies import stored_policies
 from core.containers.description import Declaration
+lazy from adapters.tools.compose import files
+lazy from adapters.tools.compose.declaration import external_networks
+lazy from adapters.tools.compose.engine import Compose
+lazy from adapters.tools.compose.survey import read_project
 
 PREVIEWED_MAX = 50
 """The projects that a preview names. It parses a YAML file for each, which takes milliseconds."""
@@ -201,11 +205,8 @@ def _has_script_run(project: str) -> bool:
 
 def _directory_of(project: str) -> str:
     """Return a project's directory; empty if its file is damaged, or does not name it."""
-    # This import is slow, and most hosts have no project.
-    from adapters.tools.compose.files import read_applied
-
     try:
-        applied = read_applied(project)
+        applied = files.read_applied(project)
     except Failure, OSError:
         return ""
     return "" if applied is None else applied.directory
@@ -215,11 +216,6 @@ def _external_networks_of(project: str, directory: str) -> tuple[str, ...]:
     """Return the external networks of this host's services. Compose finds them for the file of an earlier release."""
     if (stored := _declaration_of(project).external_networks) is not None:
         return stored
-    # These imports are slow.
-    from adapters.tools.compose.declaration import external_networks
-    from adapters.tools.compose.engine import Compose
-    from adapters.tools.compose.survey import read_project
-
     why = "its directory is unknown"
     if directory:
         try:

@@ -26,6 +26,11 @@ from adapters.tools.compose.steps import AwaitServices
 from adapters.tools.compose.workspace import Workspace
 from core.compose.newest_placement import hosts_in
 from core.formats.numbers import whole_number
+lazy from adapters.tools.compose.transfer.messages import Options
+lazy from adapters.tools.compose.transfer.source import send
+lazy from adapters.tools.compose.transfer.ssh import parse_destination
+lazy from adapters.tools.compose.transfer.target import receive
+lazy from adapters.tools.compose.transfer.unfinished import remind, settle
 
 TIMEOUT_MAX_S = 86_400
 Planner = Callable[[Request], tuple[Plan, Situation]]
@@ -45,8 +50,6 @@ def compose_up(args: list[str]) -> int:
     if timeout_s is None:
         raise parsed.error(f"--timeout must be a number of seconds up to {TIMEOUT_MAX_S}")
     if parsed.has("--receive"):
-        from adapters.tools.compose.transfer.target import receive
-
         return receive()
     try:
         if parsed.has("--send-to"):
@@ -61,10 +64,6 @@ def compose_up(args: list[str]) -> int:
 
 
 def _send(parsed: Arguments, timeout_s: int, command_line: str) -> None:
-    from adapters.tools.compose.transfer.messages import Options
-    from adapters.tools.compose.transfer.source import send
-    from adapters.tools.compose.transfer.ssh import parse_destination
-
     destination = parse_destination(parsed.value("--send-to") or "")
     if destination is None:
         raise parsed.error("--send-to takes an SSH host and the project's directory there, as in home2:shop")
@@ -168,8 +167,6 @@ class _Command:
         workspace, request = self._workspace, self._request
         plan, situation = make_plan(request)
         if workspace.transfer_file.exists():
-            from adapters.tools.compose.transfer.unfinished import remind
-
             remind(workspace, plan, situation)
         refuse_risks(plan, request)
         workspace.runner(situation).run(plan.downloads)
@@ -180,7 +177,5 @@ class _Command:
             announce(plan, file_notes)
             workspace.runner(situation).run(plan.changes)
             if workspace.transfer_file.exists():
-                from adapters.tools.compose.transfer.unfinished import settle
-
                 settle(workspace, plan, situation)
         return plan, situation

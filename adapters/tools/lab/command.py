@@ -30,6 +30,7 @@ from adapters.tools.lab.hosts import (
     set_link,
 )
 from core.defaults import HTTP_ADDRESS
+lazy from adapters.tools.lab.forward import LOOPBACK, forward
 
 EXIT_ERROR = 1
 # The shell's exit status for a command that is not found.
@@ -108,9 +109,6 @@ def _load(parsed: argparse.Namespace) -> int:
 
 
 def _forward(parsed: argparse.Namespace) -> int:
-    # asyncio would slow down the start of every other verb.
-    from adapters.tools.lab.forward import LOOPBACK, forward
-
     require_root()
     host = find_host(_only_lab(parsed.lab), parsed.host)
     require_power(host)

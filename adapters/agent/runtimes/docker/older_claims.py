@@ -1,5 +1,7 @@
 """Reads the storage of services from a host's file that 0.16.0 or older has written, whose first line lacks it."""
 
+lazy import yaml
+
 from core.containers.description import ClaimedService, Declaration
 
 FILE_SIZE_MAX = 256 * 1024
@@ -13,9 +15,6 @@ def older_claims(declaration: Declaration, text: bytes) -> tuple[ClaimedService,
     here = [name for name in declaration.with_data if f"{name} {declaration.host}" in declaration.placement]
     if not here:
         return ()
-    # Few agents need it, and it takes memory.
-    import yaml
-
     try:
         applied = yaml.load(text.partition(END)[0], yaml.BaseLoader)["x-weave-host"]
         peer = _text(applied.get("peers", {}).get(declaration.host, ""))

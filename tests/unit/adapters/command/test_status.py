@@ -24,7 +24,7 @@ def test_ps_shows_pods_by_name_and_finds_them_by_name_or_id(
     text = "weave:expose 02:00:00:00:00:05\n"
     text += f"{pod} 02:00:00:00:00:01 10.32.0.1/12\n{other} 02:00:00:00:00:02 10.32.0.2/12\n"
     monkeypatch.setattr("adapters.command.status.request_or_fail", lambda *_: text)
-    monkeypatch.setattr("adapters.command.container_names.workload_names", lambda: {pod: "default/web-0"})
+    monkeypatch.setattr("adapters.command.status.workload_names", lambda: {pod: "default/web-0"})
     outputs = {}
     for command_line in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):
         assert main(command_line.split()) == 0

@@ -39,8 +39,6 @@ def test_regular_file_at_the_socket_path_is_not_overwritten(tmp_path: Path) -> N
 
 
 def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
-    import socket
-
     with socket.socket(socket.AF_UNIX) as stale:
         stale.bind(str(tmp_path / "control.sock"))
 

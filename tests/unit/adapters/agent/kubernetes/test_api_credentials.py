@@ -2,7 +2,6 @@
 
 import json
 import ssl
-import sys
 from pathlib import Path
 
 import pytest
@@ -82,14 +81,6 @@ def test_a_kubeconfig_is_read_as_json_and_as_yaml(tmp_path: Path) -> None:
 def test_invalid_kubeconfig_is_rejected_with_the_cause(tmp_path: Path, change: dict[str, object], message: str) -> None:
     with pytest.raises(AccessError, match=message):
         from_kubeconfig(write_kubeconfig(tmp_path, json.dumps({**CONFIG, **change})))
-
-
-def test_yaml_kubeconfig_without_pyyaml_suggests_a_kubectl_command(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "yaml", None)
-    with pytest.raises(AccessError, match="kubectl config view --raw"):
-        from_kubeconfig(write_kubeconfig(tmp_path, "a: b"))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
