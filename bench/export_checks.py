@@ -6,6 +6,7 @@ Each is measured with little to check and with much, in one network namespace.
 """
 
 import contextlib
+import os
 import resource
 import socket
 import statistics
@@ -17,7 +18,7 @@ from bench.networks import PREFIX, remove_hosts, sh
 from bench.size import sized
 from core.services.health_checks import ReturnPath
 from datapath.firewall import return_path
-from datapath.netns import opened, setns
+from datapath.netns import opened
 
 ROUNDS, OTHER_SOCKETS = sized(21, smallest=1), sized(10_000, smallest=100)
 NAME, CIDR, FIRST_PORT = f"{PREFIX}checks", "10.32.0.7/12", 20_000
@@ -51,7 +52,7 @@ def _return_paths_ms(count: int) -> float:
 def _port_search_ms() -> tuple[float, float]:
     """Return the time of the agent's search, and of reading the kernel's list once. This enters the namespace."""
     with opened(NETNS) as fd:
-        setns(fd)
+        os.setns(fd, os.CLONE_NEWNET)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     with contextlib.ExitStack() as stack:

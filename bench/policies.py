@@ -39,7 +39,6 @@ from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
 from core.types import ShortId, address_of
 from datapath.driver import KernelDriver
-from datapath.netns import setns
 
 PORT = 6784
 ROUNDS = sized(11, smallest=1)
@@ -61,7 +60,7 @@ class _Host:
 
     def _enter(self) -> None:
         fd = os.open(f"/run/netns/{self.name}", os.O_RDONLY)
-        setns(fd)
+        os.setns(fd, os.CLONE_NEWNET)
         os.close(fd)
 
     def do(self, verb: Verb, *items: KernelObject) -> None:

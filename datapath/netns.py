@@ -5,7 +5,6 @@ milliseconds on a busy machine. A socket stays in the namespace in which it was 
 """
 
 import contextlib
-import ctypes
 import errno
 import fcntl
 import os
@@ -13,12 +12,9 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-NS_GET_NSTYPE, CLONE_NEWNET = 0xB703, 0x40000000
-"""Source: linux/nsfs.h, linux/sched.h."""
+NS_GET_NSTYPE = 0xB703
+"""Source: linux/nsfs.h."""
 OWN = "/proc/thread-self/ns/net"
-
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 @contextlib.contextmanager
@@ -65,7 +61,7 @@ def run_in[T](path: str, action: Callable[[], T]) -> T:
     own = os.open(OWN, os.O_RDONLY | os.O_CLOEXEC)
     try:
         with opened(path) as fd:
-            setns(fd)
+            os.setns(fd, os.CLONE_NEWNET)
         try:
             return action()
         finally:
@@ -74,23 +70,9 @@ def run_in[T](path: str, action: Callable[[], T]) -> T:
         os.close(own)
 
 
-def setns(fd: int) -> None:
-    """Move the calling thread into a network namespace. Raises: OSError."""
-    if _libc.setns(fd, CLONE_NEWNET) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
-def unshare(flags: int) -> None:
-    """Move the calling thread into new namespaces. Raises: OSError."""
-    if _libc.unshare(flags) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number))
-
-
 def _return_to(own: int) -> None:
     try:
-        setns(own)
+        os.setns(own, os.CLONE_NEWNET)
     except OSError as error:
         # Any later change meant for the host would be applied to the container.
         raise AssertionError("this thread cannot leave a container's network namespace") from error
@@ -98,7 +80,7 @@ def _return_to(own: int) -> None:
 
 def _is_namespace(fd: int) -> bool:
     try:
-        return fcntl.ioctl(fd, NS_GET_NSTYPE) == CLONE_NEWNET
+        return fcntl.ioctl(fd, NS_GET_NSTYPE) == os.CLONE_NEWNET
     except OSError as error:
         # Other files do not support this ioctl.
         if error.errno not in (errno.ENOTTY, errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP):

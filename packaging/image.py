@@ -90,9 +90,8 @@ def unpack(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with the files of the image."""
     for layer in layers(architecture):
         with tarfile.open(layer) as tar:
-            # Debian 12's Python has no filters, and the default one of Python 3.14 refuses absolute links.
-            tar.extraction_filter = getattr(tarfile, "tar_filter", None)
-            tar.extractall(tree)
+            # The default filter refuses absolute links.
+            tar.extractall(tree, filter="tar")
 
 
 @contextmanager

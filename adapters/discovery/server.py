@@ -39,7 +39,7 @@ class Server:
 
     async def start(self, listener: socket.socket) -> None:
         """Accept clients on a listening socket."""
-        # Unlike `start_unix_server` in Python 3.13, this never removes the socket file, which a successor may serve.
+        # Unlike `start_unix_server`, this never removes the socket file, which a successor may serve.
         self._server = await asyncio.start_server(self._serve, sock=listener.dup(), limit=HEAD_SIZE_MAX)
 
     def publish(self, events: Sequence[bytes]) -> None:

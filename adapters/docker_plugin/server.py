@@ -104,7 +104,7 @@ class PluginServer:
         """Serve requests on a socket that listens at `path`."""
         with contextlib.suppress(FileNotFoundError):
             self._inode = self._path.stat().st_ino
-        # Unlike `start_unix_server` in Python 3.13, this never removes the socket file, which a successor may serve.
+        # Unlike `start_unix_server`, this never removes the socket file, which a successor may serve.
         self._server = await asyncio.start_server(self._accept, sock=listener, limit=HEAD_SIZE_MAX)
 
     async def close(self, *, has_successor: bool = False) -> None:

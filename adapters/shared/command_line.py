@@ -7,8 +7,8 @@ import errno
 import io
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NoReturn, TextIO
+from collections.abc import Buffer, Callable, Mapping, Sequence
+from typing import NoReturn, TextIO
 
 COMMAND, AGENT = "adapters.command.cli", "adapters.agent"
 """The entry modules of the two programs."""
@@ -29,7 +29,7 @@ class _Output(io.FileIO):
 
     ends_command = False
 
-    def write(self, data: Any) -> int:  # any buffer, for which Python 3.11 has no type
+    def write(self, data: Buffer) -> int:
         try:
             return super().write(data)
         except (BrokenPipeError, ConnectionResetError) as error:

@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datapath.bpf.syscall import is_release_before
 from datapath.netlink import changes
 from datapath.netlink.interfaces import index_of
-from datapath.netns import CLONE_NEWNET, unshare
 from datapath.socket_filter import attach_filter
 
 KEPT_SINCE = (5, 14)
@@ -45,7 +44,7 @@ def mark_after_veth(mark: int) -> int:
 
 
 def _send_in_new_namespace(mark: int) -> int:
-    unshare(CLONE_NEWNET)
+    os.unshare(os.CLONE_NEWNET)
     changes.add_veth(SENDER, RECEIVER, mtu=MTU)
     # Only the end that comes up last can send at once.
     for name in (RECEIVER, SENDER):

@@ -25,7 +25,7 @@ from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.kernel_errors import ObjectConflict
 from datapath.netlink import changes
 from datapath.netlink.interfaces import Interface, addresses, find, find_by_index, find_created, index_of
-from datapath.netns import CLONE_NEWNET, run_in, unshare
+from datapath.netns import run_in
 
 INNER, MAC = "eth0", "02:77:a9:fe:35:35"
 PROGRAM = "from_names"
@@ -110,7 +110,7 @@ def is_port(link: Interface) -> bool:
 
 
 def _enter_new_namespace() -> int:
-    unshare(CLONE_NEWNET)
+    os.unshare(os.CLONE_NEWNET)
     # Without a local route, the kernel treats a socket's address as a broadcast address and does not send from it.
     changes.set_link(index_of("lo"), state="up")
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)

@@ -1,6 +1,5 @@
 """Generates the reference pages that are derived from the code: `python docs/reference/make.py`."""
 
-import argparse
 import os
 import re
 import sys
@@ -178,11 +177,8 @@ def _launch_options(columns: int) -> str:
 
 
 def _from_argparse(help_text: Callable[[], str], columns: int) -> str:
-    """Return a help text that depends on neither the terminal's width nor Python's version."""
-    with (
-        mock.patch.dict(os.environ, COLUMNS=str(columns)),
-        mock.patch.object(argparse.HelpFormatter, "_format_action_invocation", _option),
-    ):
+    """Return a help text that does not depend on the terminal's width."""
+    with mock.patch.dict(os.environ, COLUMNS=str(columns)):
         return help_text()
 
 
@@ -196,15 +192,6 @@ def _roff(text: str, between_lines: str = "") -> str:
     escaped = "".join(sign if sign.isascii() else f"\\[u{ord(sign):04X}]" for sign in escaped)
     separator = f"\n{between_lines}\n" if between_lines else "\n"
     return separator.join(f"\\&{line}" if line.startswith((".", "'")) else line for line in escaped.splitlines())
-
-
-def _option(self: argparse.HelpFormatter, action: argparse.Action) -> str:
-    """Return an option as Python 3.11 and 3.12 write it; newer ones name the value once for all names."""
-    default = self._get_default_metavar_for_optional(action)
-    if not action.option_strings:
-        return self._metavar_formatter(action, self._get_default_metavar_for_positional(action))(1)[0]
-    value = "" if action.nargs == 0 else f" {self._format_args(action, default)}"
-    return ", ".join(f"{name}{value}" for name in action.option_strings)
 
 
 if __name__ == "__main__":

@@ -30,7 +30,6 @@ from core.kernel.subnets import Membership
 from core.types import ShortId
 from datapath.devices import ipv6
 from datapath.driver import KernelDriver
-from datapath.netns import setns
 
 MTU = 1376
 PORT = 6784
@@ -59,7 +58,7 @@ class Namespace:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        setns(fd)
+        os.setns(fd, os.CLONE_NEWNET)
         os.close(fd)
 
     def run[T](self, action: Callable[[], T]) -> T:

@@ -18,7 +18,6 @@ from adapters.tools.lab.file import parse
 from adapters.tools.lab.hosts import Lab
 from core.defaults import SLEEVE_DEVICE
 from datapath.firewall import overlay_firewall
-from datapath.netns import setns
 from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
@@ -47,7 +46,7 @@ class NamespaceThread:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        setns(fd)
+        os.setns(fd, os.CLONE_NEWNET)
         os.close(fd)
 
     def run[T](self, action: Callable[[], T]) -> T:

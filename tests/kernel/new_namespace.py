@@ -2,12 +2,11 @@
 
 import functools
 import json
+import os
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
-
-from datapath.netns import CLONE_NEWNET, unshare
 
 ETH0 = 7
 """The index of the veth `eth0` that each test starts with."""
@@ -17,7 +16,7 @@ def in_new_namespace(test: Callable[..., None]) -> Callable[..., None]:
     """Run a test on a thread in a new network namespace."""
 
     def enter_and_run(**arguments: object) -> None:
-        unshare(CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         run(f"ip link add eth0 index {ETH0} up type veth peer name peer0")
         run("ip link set peer0 up")
         test(**arguments)

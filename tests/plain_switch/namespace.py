@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from datapath.netlink import interfaces
-from datapath.netns import CLONE_NEWNET, setns, unshare
 from tests.support.timeouts import TIMEOUT_S
 
 CURRENT = "/proc/thread-self/ns/net"
@@ -22,7 +21,7 @@ class Namespace:
         self.name = name
         with _returning():
             if not path:
-                unshare(CLONE_NEWNET)
+                os.unshare(os.CLONE_NEWNET)
             self._fd = os.open(path or CURRENT, os.O_RDONLY)
         self.path = f"/proc/{os.getpid()}/fd/{self._fd}"
         """What `ip` accepts after `netns`."""
@@ -33,7 +32,7 @@ class Namespace:
     @contextmanager
     def entered(self) -> Iterator[None]:
         with _returning():
-            setns(self._fd)
+            os.setns(self._fd, os.CLONE_NEWNET)
             yield
 
     def run(self, *args: str, text: str = "") -> str:
@@ -82,5 +81,5 @@ def _returning() -> Iterator[None]:
     try:
         yield
     finally:
-        setns(own)
+        os.setns(own, os.CLONE_NEWNET)
         os.close(own)

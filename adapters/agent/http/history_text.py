@@ -8,7 +8,6 @@ import json
 import random
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any
 
 from adapters.agent.http import status_text
@@ -60,7 +59,7 @@ class UnknownSection(QueryError):
     """The query names an unknown subcommand or status section."""
 
 
-def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> str:
+def ps_text(status: Status, names: Mapping[str, str] = frozendict()) -> str:
     """Return each container interface with its addresses, in the format of `weave ps`.
 
     `names` maps container IDs to the names to display instead.

@@ -187,7 +187,7 @@ def _read(path: str) -> str:
 
 def _context(ca: str, certificate: str, key: str, *, is_verified: bool) -> ssl.SSLContext:
     context = ssl.create_default_context(cadata=ca or None)
-    # CAs created by kubeadm before 1.19 lack a key identifier, which Python requires since 3.13.
+    # CAs created by kubeadm before 1.19 lack a key identifier, which Python requires by default.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if not is_verified:
         context.check_hostname = False

@@ -142,8 +142,7 @@ class EventWatcher:
                         continue
                     self._log(LogLevel.DEBUG, f"{container[:12] or 'all containers'}: will retry, because {error}")
                     with contextlib.suppress(TimeoutError):
-                        # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
-                        # swallow a simultaneous cancellation, and `close` would hang.
+                        # A new event or a new agent cuts the backoff short.
                         async with asyncio.timeout(pause_s):
                             await pending.wait()
                     pending.set()

@@ -213,7 +213,7 @@ def _contents(path: str) -> tuple[PathKind, bool]:
 def _is_as_created(path: str, modified_s: float) -> bool:
     """A container can write to a mounted file only in place, so it has not used one that is as old as its contents."""
     try:
-        # Python has no statx(2).
+        # conda-forge's Python lacks `os.statx`.
         created_s = float(subprocess.check_output(("stat", "--format=%.3W", path), env={"LC_ALL": "C"}, text=True))
     except OSError, subprocess.CalledProcessError, ValueError:
         return False

@@ -203,8 +203,6 @@ def _parser() -> argparse.ArgumentParser:
         prog="weave lab",
         description="Run a network of several hosts on this machine: each has links to others, and an agent.",
         epilog="Example: weave lab up --docker --project . vps home1 home2",
-        # Python versions would otherwise indent the verbs differently, also in the generated reference.
-        formatter_class=lambda prog: argparse.HelpFormatter(prog, max_help_position=14),
     )
     parser.add_argument(
         "--lab", dest="name", metavar="NAME", help="which lab, if several run; for up, its name instead of the file's"

@@ -18,7 +18,7 @@ RAM_DISKS = (0x01021994, 0x858458F6)
 ANY_DIRECTORY = "*"
 """Stands for one that Docker may have created, and that was covered before the agent could see it."""
 AT_FDCWD, STATX_BTIME, BTIME_OFFSET, STRUCT_SIZE = -100, 0x800, 80, 256
-"""Source: statx(2), which Python has only since 3.15."""
+"""Source: statx(2), which conda-forge's Python lacks."""
 _libc = ctypes.CDLL(None)
 
 
