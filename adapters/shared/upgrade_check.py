@@ -25,7 +25,7 @@ from adapters.shared.link_addresses import public_peers
 from adapters.shared.misplaced_data import MAY_HAVE_DATA, endangered
 from core.wording.password_steps import ENCRYPT_NETWORK
 
-OLDEST, OLDEST_COMMIT = "0.17.0", "f90b59e2"
+OLDEST, OLDEST_COMMIT = "0.18.0", "66d4c8972"
 """The only earlier release that works beside this one."""
 WHERE_IS_OLDEST = (
     f"The apt source has only the latest release: download {OLDEST} from the release v{OLDEST} in the same "

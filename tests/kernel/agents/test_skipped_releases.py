@@ -18,7 +18,7 @@ from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 NAME = f"wnsk{os.getpid()}"
-LEFT_IN_KERNEL = "cannot take over the devices and firewall rules that 0.16.0 has left in the kernel"
+LEFT_IN_KERNEL = "cannot take over the devices and firewall rules that 0.17.0 has left in the kernel"
 
 
 @pytest.fixture(scope="module")
@@ -67,7 +67,7 @@ def test_no_command_replaces_an_old_agent_and_the_step_works(lab: Lab, too_old: 
     launch(lab, "A", too_old)
     address, process = run(lab, "A", too_old, "expose"), process_of("A")
     for command in ("upgrade --dry-run", "upgrade", "upgrade --force", "set --mtu=1300", "set-password --password=x"):
-        assert "First upgrade this host and all others to 0.17.0" in refusal(lab, "A", "weave", *command.split())
+        assert "First upgrade this host and all others to 0.18.0" in refusal(lab, "A", "weave", *command.split())
     assert process_of("A") == process
 
     run(lab, "A", "weave", "stop")
@@ -77,7 +77,7 @@ def test_no_command_replaces_an_old_agent_and_the_step_works(lab: Lab, too_old: 
     process = process_of("A")
     assert "would cut nothing off" in run(lab, "A", "weave", "upgrade", "--dry-run")
     assert process_of("A") == process
-    assert f"0.17.0 -> {VERSION}" in run(lab, "A", "weave", "upgrade")
+    assert f"0.18.0 -> {VERSION}" in run(lab, "A", "weave", "upgrade")
     assert address in run(lab, "A", "weave", "ps", "weave:expose")
 
 
@@ -111,7 +111,7 @@ def test_old_member_blocks_the_upgrade_until_it_is_upgraded(lab: Lab, too_old: s
     eventually(lambda: "established" in run(lab, "A", "weave", "status", "connections"))
     run(lab, "B", too_old, "expose")
     process = process_of("A")
-    assert "cut off from the hosts that run a release before 0.17.0: B (0.16.0)" in refusal(
+    assert "cut off from the hosts that run a release before 0.18.0: B (0.17.0)" in refusal(
         lab, "A", "weave", "upgrade"
     )
     assert process_of("A") == process
@@ -120,8 +120,8 @@ def test_old_member_blocks_the_upgrade_until_it_is_upgraded(lab: Lab, too_old: s
     # Only a new fact shows that B is still old. It must write that now, because a refused host commits nothing.
     run(lab, "B", too_old, "hide")
     run(lab, "A", "weave", "launch", "--resume")
-    assert "these hosts are older: B (0.16.0)" in run(lab, "A", "weave", "status")
-    eventually(lambda: "upgrade B to 0.17.0" in lab.run("B", too_old, "status").stdout)
+    assert "these hosts are older: B (0.17.0)" in run(lab, "A", "weave", "status")
+    eventually(lambda: "upgrade B to 0.18.0" in lab.run("B", too_old, "status").stdout)
     run(lab, "B", previous, "upgrade")
     eventually(lambda: "established" in run(lab, "A", "weave", "status", "connections"))
     assert "older" not in run(lab, "A", "weave", "status")

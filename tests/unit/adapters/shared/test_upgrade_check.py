@@ -35,7 +35,7 @@ def control(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture
 def agent(control: Path) -> Iterator[FakeServer]:
     with listening(control) as server:
-        server.responses["GET /version"] = "0.17.0"
+        server.responses["GET /version"] = "0.18.0"
         server.responses["GET /peers"] = {"Router": {"Encryption": True}}
         server.responses["GET /policies"] = server.responses["GET /projects"] = []
         yield server
@@ -53,7 +53,7 @@ def without_password(
 ) -> None:
     links = [{"Name": "02:00:00:00:00:02", "NickName": "vps", "Address": link}]
     router = {"Encryption": False, "Connections": [], "Targets": [target], "Peers": [{"Connections": links}]}
-    agent.responses["GET /peers"] = {"Version": "0.17.0", "Router": router}
+    agent.responses["GET /peers"] = {"Version": "0.18.0", "Router": router}
     agent.responses["GET /report"] = {
         "Router": {"TrustedSubnets": ["192.0.2.0/24"]},
         "Configuration": {"Options": [option]},
@@ -62,7 +62,7 @@ def without_password(
 
 
 def members(agent: FakeServer, *hosts: tuple[str, str, str]) -> None:
-    rows = [("me", "0.17.0", "this host"), *hosts]
+    rows = [("me", "0.18.0", "this host"), *hosts]
     agent.responses["GET /hosts"] = [dict(zip(("NickName", "Version", "State"), row, strict=True)) for row in rows]
 
 
@@ -73,30 +73,30 @@ def test_nothing_is_cut_without_an_agent(control: Path) -> None:
         assert check(control) == ""
 
 
-@pytest.mark.parametrize(("route", "version"), [("/version", "0.16.0"), ("/version", "0.9.0"), ("/report", "0.1.0\n")])
+@pytest.mark.parametrize(("route", "version"), [("/version", "0.17.0"), ("/version", "0.9.0"), ("/report", "0.1.0\n")])
 def test_older_agent_is_not_replaced(agent: FakeServer, control: Path, route: str, version: str) -> None:
     agent.responses = {f"GET {route}": version}
     text = check(control)
-    assert f"This host runs {version.strip()}, and 9.0.0 can take over only from 0.17.0" in text
-    assert "First upgrade this host and all others to 0.17.0" in text
-    assert "commit f90b59e2" in text
+    assert f"This host runs {version.strip()}, and 9.0.0 can take over only from 0.18.0" in text
+    assert "First upgrade this host and all others to 0.18.0" in text
+    assert "commit 66d4c8972" in text
     assert "run 'weave stop', install 9.0.0, reboot, and" in text
 
 
-@pytest.mark.parametrize("version", ["0.17.0", "0.17.1", "0.100.0", "1.0.0", "10.0.0"])
+@pytest.mark.parametrize("version", ["0.18.0", "0.18.1", "0.100.0", "1.0.0", "10.0.0"])
 def test_supported_members_pass(agent: FakeServer, control: Path, version: str) -> None:
     members(agent, ("on", version, "connected"), ("off", version, "not connected"))
     assert check(control) == ""
 
 
 def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeServer, control: Path) -> None:
-    members(agent, ("on", "0.16.0", "connected"), ("new", "0.17.0", "connected"))
+    members(agent, ("on", "0.17.0", "connected"), ("new", "0.18.0", "connected"))
     text = check(control)
-    assert "before 0.17.0: on (0.16.0)." in text
+    assert "before 0.18.0: on (0.17.0)." in text
     assert "rmpeer" not in text
     members(agent, ("off", "0.9.0", "not connected"))
     text = check(control)
-    assert "before 0.17.0: off (0.9.0)." in text
+    assert "before 0.18.0: off (0.9.0)." in text
     assert "'weave rmpeer NAME'" in text
     assert "'weave forget' has separated them" in text
 
@@ -161,18 +161,18 @@ def test_stricter_egress_is_a_remark(
 
 
 def test_hosts_that_are_no_members_do_not_block(agent: FakeServer, control: Path) -> None:
-    members(agent, ("stolen", "0.16.0", "revoked"), ("stranger", "0.16.0", "not admitted"))
+    members(agent, ("stolen", "0.17.0", "revoked"), ("stranger", "0.17.0", "not admitted"))
     assert check(control) == ""
 
 
 def test_restart_of_the_same_version_cuts_nothing_more(agent: FakeServer, control: Path) -> None:
-    members(agent, ("off", "0.16.0", "not connected"))
-    assert check(control, Successor("0.17.0")) == ""
+    members(agent, ("off", "0.17.0", "not connected"))
+    assert check(control, Successor("0.18.0")) == ""
 
 
 def test_list_of_hosts_is_limited_and_printable(agent: FakeServer, control: Path) -> None:
-    members(agent, *((f"h{number}\x1b[2J\n", "0.16.0", "connected") for number in range(12)))
-    assert "h8[2J (0.16.0), h9[2J (0.16.0) and 2 more." in check(control)
+    members(agent, *((f"h{number}\x1b[2J\n", "0.17.0", "connected") for number in range(12)))
+    assert "h8[2J (0.17.0), h9[2J (0.17.0) and 2 more." in check(control)
 
 
 @pytest.mark.parametrize("response", [Refusal(503, "busy"), Refusal(404, ""), "not JSON"])
@@ -209,7 +209,7 @@ def test_check_understands_the_routes_of_a_real_agent(control: Path) -> None:
     old = [put(peer_key(), PeerRecord("attic", "0.12.0", 6783, 0)), put(home_key(), HomeRecord("10.32.0.0/24", ""))]
     host.process(host.book.hears(1, Deltas((Store().write(Origin(PeerName("02:00:00:00:00:0c"), 1), old),))))
     with serving(host, control.parent):
-        assert "could not return, because they last ran a release before 0.17.0: attic (0.12.0)." in check(control)
+        assert "could not return, because they last ran a release before 0.18.0: attic (0.12.0)." in check(control)
 
 
 @pytest.mark.parametrize(
@@ -238,20 +238,20 @@ def test_public_links_and_targets_need_a_password(
 
 def test_absent_members_are_named_but_refuse_nothing(agent: FakeServer, control: Path) -> None:
     without_password(agent)
-    members(agent, ("off", "0.17.0", "not connected"))
-    assert check(control) == "members that are not connected were not examined for public addresses: off (0.17.0)"
+    members(agent, ("off", "0.18.0", "not connected"))
+    assert check(control) == "members that are not connected were not examined for public addresses: off (0.18.0)"
 
 
 def test_target_that_is_refused_already_does_not_block_a_change(agent: FakeServer, control: Path) -> None:
     without_password(agent, target="203.0.113.3")
-    assert check(control, Successor("0.17.0", trusted=())) == ""
+    assert check(control, Successor("0.18.0", trusted=())) == ""
 
 
 def test_encryption_is_not_turned_off_under_a_public_link(agent: FakeServer, control: Path) -> None:
     without_password(agent, link="203.0.113.2:6783")
     agent.responses["GET /peers"]["Router"]["Encryption"] = True
     assert check(control) == ""
-    assert "Keep the password" in check(control, Successor("0.17.0", has_password=False))
+    assert "Keep the password" in check(control, Successor("0.18.0", has_password=False))
 
 
 def test_preinst_carries_all_that_the_check_needs(agent: FakeServer, control: Path, tmp_path: Path) -> None:
@@ -289,7 +289,7 @@ def data_claim(host: str, **fields: object) -> dict:
 def test_containers_that_would_be_stopped_are_named(
     agent: FakeServer, control: Path, claims: list, misplaced: list, container: dict, expected: str
 ) -> None:
-    agent.responses["GET /hosts"] = [{"Name": "me", "NickName": "me", "Version": "0.17.0", "State": "this host"}]
+    agent.responses["GET /hosts"] = [{"Name": "me", "NickName": "me", "Version": "0.18.0", "State": "this host"}]
     containers = [{"Name": "shop-db-1", "Peer": "me", "State": "ready", "HasData": True} | container]
     agent.responses["GET /projects"] = [
         {"Project": "shop", "Service": "db", "MisplacedOn": misplaced, "Containers": containers}

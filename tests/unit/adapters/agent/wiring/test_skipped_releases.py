@@ -16,8 +16,8 @@ from tests.unit.adapters.agent.host_settings import host_settings
 
 @pytest.fixture
 def settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Settings:
-    """The settings of a host that has a journal of 0.16.0 and an overlay, and whose last agent has passed the check."""
-    monkeypatch.setattr(skipped_releases, "own_record", lambda *_: PeerRecord("a", "0.16.0", 6783, 0))
+    """The settings of a host that has a journal of 0.17.0 and an overlay, and whose last agent has passed the check."""
+    monkeypatch.setattr(skipped_releases, "own_record", lambda *_: PeerRecord("a", "0.17.0", 6783, 0))
     monkeypatch.setattr(skipped_releases, "_has_overlay", lambda _: True)
     write_options(tmp_path, [])
     record_check(tmp_path)
@@ -32,5 +32,5 @@ def test_check_no_longer_counts_once_another_agent_has_saved_its_options(setting
     checked = settings.runtime / CHECKED
     earlier_s = checked.stat().st_mtime - 60
     os.utime(checked, (earlier_s, earlier_s))
-    with pytest.raises(Failure, match=r"that 0\.16\.0 has left in the kernel"):
+    with pytest.raises(Failure, match=r"that 0\.17\.0 has left in the kernel"):
         check_kernel_objects(settings)

@@ -10,7 +10,7 @@ from tests.unit.core.playbook import HIGH, ME, hello
 @pytest.mark.parametrize(("protocol_max", "is_refused"), [(1, True), (2, False)])
 def test_old_record_counts_only_with_newer_facts_and_the_old_protocol(protocol_max: int, is_refused: bool) -> None:
     context = context_of()
-    introduce(context, HIGH, version="0.16.0")
+    introduce(context, HIGH, version="0.17.0")
     old_peers, greeting = OldPeers(context), hello(HIGH, protocol_max=protocol_max)
     old_peers.greeted(greeting)
     assert old_peers.refusal(greeting) == ""
@@ -22,7 +22,7 @@ def test_stale_record_from_a_third_host_refuses_a_process_only_once() -> None:
     context = context_of()
     old_peers, greeting = OldPeers(context), hello(HIGH, protocol_max=1)
     old_peers.greeted(greeting)
-    introduce(context, HIGH, version="0.16.0")
+    introduce(context, HIGH, version="0.17.0")
     assert old_peers.refusal(greeting)
     old_peers.greeted(greeting)
     assert old_peers.refusal(greeting) == "", "its own facts get a chance to replace the record"
@@ -34,7 +34,7 @@ def test_stale_record_from_a_third_host_refuses_a_process_only_once() -> None:
 
 def test_alarm_omits_hosts_that_are_kept_apart_on_purpose() -> None:
     context = context_of()
-    introduce(context, HIGH, version="0.16.0")
+    introduce(context, HIGH, version="0.17.0")
     reach(context, HIGH)
     old_peers = OldPeers(context)
     assert len(list(old_peers.problems(separated=()))) == 1
