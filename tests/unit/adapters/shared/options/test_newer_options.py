@@ -17,7 +17,7 @@ ARGS = ["--ephemeral", "--mtu", "1300", "host1"]
 
 
 def test_every_option_that_the_previous_release_lacks_is_listed(tmp_path: Path) -> None:
-    old = subprocess.check_output((released_weave(PREVIOUS, tmp_path), "launch", "--help"), text=True)
+    old = subprocess.check_output((released_weave(PREVIOUS, tmp_path), "launch", "--help", "--all"), text=True)
     current, released = (set(re.findall(r"--([a-z][a-z-]*)", text)) for text in (help_text(), old))
     assert "mtu" in released
     assert {
