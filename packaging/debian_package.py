@@ -32,8 +32,8 @@ HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
 UPGRADE_CHECK = (
-    *("adapters/shared/upgrade_check.py", "adapters/shared/egress_specs.py", "adapters/shared/link_addresses.py"),
-    *("adapters/shared/misplaced_data.py", "core/private_addresses.py", "core/wording/password_steps.py"),
+    *("adapters/shared/upgrade_check.py", "adapters/shared/link_addresses.py"),
+    *("core/private_addresses.py", "core/wording/password_steps.py"),
 )
 """`preinst` carries these modules, and so needs Python before the package is unpacked."""
 UNPACK = """\

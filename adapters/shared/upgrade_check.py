@@ -14,15 +14,12 @@ import json
 import re
 import socket
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, NamedTuple, Protocol
-from urllib.parse import urlencode
+from typing import Any, NamedTuple
 
-from adapters.shared.egress_specs import has_egress, may_allow_outside
 from adapters.shared.link_addresses import public_peers
-from adapters.shared.misplaced_data import MAY_HAVE_DATA, endangered
 from core.wording.password_steps import ENCRYPT_NETWORK
 
 OLDEST, OLDEST_COMMIT = "0.18.0", "66d4c8972"
@@ -39,8 +36,6 @@ THIS_HOST, CONNECTED, NOT_CONNECTED = "this host", "connected", "not connected"
 """The states of the members in `weave ls --json`."""
 NODE_OPTION = "--node"
 """A Kubernetes node accepts the other nodes at any address."""
-KUBERNETES = "kubernetes"
-"""The author of the policies that a cluster's nodes copy. Only kubectl changes them, and they carry no annotation."""
 SET_PASSWORD = (
     f"First, {ENCRYPT_NETWORK}. If systemd passes the settings, make the same changes in /etc/default/weave, each "
     "followed by 'weave upgrade --force'. Remove a peer that is gone with 'weave forget ADDRESS'."
@@ -50,19 +45,8 @@ KEEP_PASSWORD = (
     "--trusted-subnets' on both ends."
 )
 
-WIDEN_POLICIES = (
-    "Add 'annotations: {weavenet/interfaces: all}' to the metadata of each, which has that effect already. Run 'weave "
-    "policy apply --dry-run FILE', add rules for what must stay open, and apply the file. 'weave policy ls --json' "
-    "prints the stored documents."
-)
-APPLY_PLACEMENT = "Run 'weave compose-up' in the directory of each project. If it refuses, it says what to do."
-WIDEN_IN_KUBERNETES = "Add rules for what must stay open with kubectl, and then go ahead."
-
-
-class Get(Protocol):
-    """Returns the agent's response for a route. With a form, the request is a POST."""
-
-    def __call__(self, route: str, form: Sequence[tuple[str, str]] = ()) -> str: ...
+Get = Callable[[str], str]
+"""Returns the agent's response for a route."""
 
 
 class Successor(NamedTuple):
@@ -82,8 +66,6 @@ class Cut(NamedTuple):
     """What to do before the upgrade; empty for a remark that refuses nothing."""
     bypass: str = "run 'weave stop' first, and 'weave launch --resume' afterwards"
     """How to accept the loss."""
-    details: tuple[str, ...] = ()
-    """Further lines, which follow the step."""
 
 
 class _NotFound(http.client.HTTPException):
@@ -110,7 +92,7 @@ def refusal(control: str, successor: Successor, remark: Callable[[str], object])
         return ""
     lines = [f"{successor.version} does not replace the running agent, and nothing has changed:"]
     for cut in cuts:
-        lines += (f"* {cut.what}", f"  {cut.step}", *(f"  {line}" for line in cut.details))
+        lines += (f"* {cut.what}", f"  {cut.step}")
     lines.append(f"To go ahead in spite of this, {cuts[0].bypass}.")
     return "\n".join(map(_printable, lines))
 
@@ -121,7 +103,7 @@ def _cuts(get: Get, successor: Successor) -> list[Cut]:
     except _NotFound:
         version = get(VERSION_IN_REPORT).strip()
     if version == successor.version:
-        return [] if successor == Successor(version) else list(_public_links(get, successor))
+        return list(_public_links(get, successor))
     if _is_too_old(version):
         # The rows need routes that such an agent may lack.
         what = f"This host runs {version}, and {successor.version} can take over only from {OLDEST}, or after a reboot."
@@ -147,15 +129,15 @@ def _old_members(get: Get, _successor: Successor) -> Iterator[Cut]:
 
 def _public_links(get: Get, successor: Successor) -> Iterator[Cut]:
     """Yield the links and the peers at public addresses, which an agent without a password would refuse."""
-    if successor.has_password:
+    keeps_settings = successor == Successor(successor.version)
+    if keeps_settings or successor.has_password:
         return
     peers = json.loads(get("/peers"))
     has_password = peers["Router"]["Encryption"]
     if has_password and successor.has_password is None:
         return
-    # An agent that already has the rule loses nothing but its links.
-    is_open = has_password or peers["Version"] != successor.version
-    used = _addresses_in_use(peers["Router"], with_targets=is_open)
+    # An agent without a password refuses its public targets already, so it can lose only its links.
+    used = _addresses_in_use(peers["Router"], with_targets=has_password)
     if public_peers(used):
         # Only now, because it takes seconds in a large network.
         report = json.loads(get("/report"))
@@ -167,74 +149,15 @@ def _public_links(get: Get, successor: Successor) -> Iterator[Cut]:
         if names := _abridged(public_peers(used, trusted)):
             what = "Without a password, a host connects only to private addresses, so this one would be cut off from"
             yield Cut(f"{what} {names}.", KEEP_PASSWORD if has_password else SET_PASSWORD)
-    if is_open and (names := _names(json.loads(get("/hosts?containers=false")), NOT_CONNECTED)):
+    if has_password and (names := _names(json.loads(get("/hosts?containers=false")), NOT_CONNECTED)):
         yield Cut(f"members that are not connected were not examined for public addresses: {names}", "")
 
 
-def _narrow_policies(get: Get, _successor: Successor) -> Iterator[Cut]:
-    """Yield the policies that would begin to apply on Docker's bridges, and remarks on stricter egress."""
-    policies = json.loads(get("/policies?format=json"))
-    if not policies or _is_node(report := json.loads(get("/report"))):
-        return
-    narrow = [policy for policy in policies if not policy["AllInterfaces"]]
-    copies = [policy for policy in narrow if policy["Author"].partition(" ")[0] == KUBERNETES]
-    effect = "would also apply on Docker's bridges, to published ports and to traffic with the host and the outside"
-    if own := [policy for policy in narrow if policy not in copies]:
-        what = f"These policies {effect}: {_abridged([policy['Name'] for policy in own])}."
-        yield Cut(what, WIDEN_POLICIES, details=_preview(get, [policy["Document"] for policy in own]))
-    if names := _abridged([policy["Name"] for policy in copies if policy["Containers"]]):
-        yield Cut(
-            f"These policies of Kubernetes select containers of this host, and {effect}: {names}.", WIDEN_IN_KUBERNETES
-        )
-    egress = {
-        policy["Name"]: policy["Document"]["spec"] for policy in policies if has_egress(policy["Document"]["spec"])
-    }
-    if names := _abridged(list(egress)):
-        yield Cut(
-            f"under these egress policies, containers will need a rule for their host's overlay address: {names}", ""
-        )
-    overlay = (report.get("IPAM") or {}).get("Range", "").split(",")
-    if names := _abridged([name for name, spec in egress.items() if not may_allow_outside(spec, overlay)]):
-        yield Cut(
-            f"these policies allow no external address, so their containers may lose external DNS names: {names}", ""
-        )
-
-
-def _wrong_data(get: Get, _successor: Successor) -> Iterator[Cut]:
-    """Yield the running containers that the new agent would stop, or would not let start again."""
-    if not (services := json.loads(get("/projects"))):
-        return
-    me = next(host for host in json.loads(get("/hosts?containers=false")) if host["State"] == THIS_HOST)
-    reasons = dict(endangered(me, services, json.loads(get("/projects/data"))["Claims"]))
-    if names := _abridged([f"{name} ({why})" for name, why in reasons.items() if why != MAY_HAVE_DATA]):
-        yield Cut(f"These containers may be stopped, or refused at their next start: {names}.", APPLY_PLACEMENT)
-    if names := _abridged([name for name, why in reasons.items() if why == MAY_HAVE_DATA]):
-        yield Cut(f"these containers are not placed on this host, and will be stopped if they have data: {names}", "")
-
-
-ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (
-    _old_members,
-    _public_links,
-    _narrow_policies,
-    _wrong_data,
-)
+ROWS: tuple[Callable[[Get, Successor], Iterator[Cut]], ...] = (_old_members, _public_links)
 
 
 def _is_node(report: dict[str, Any]) -> bool:  # JSON of `/report`
     return any(option.partition("=")[0] == NODE_OPTION for option in report["Configuration"]["Options"])
-
-
-def _preview(get: Get, documents: list[dict[str, Any]]) -> tuple[str, ...]:  # JSON of policies
-    """Return the running agent's report on these policies with the annotation. It is only advice."""
-    annotated = (
-        {**it, "metadata": {**it["metadata"], "annotations": {"weavenet/interfaces": "all"}}} for it in documents
-    )
-    try:
-        changes = json.loads(get("/policies/preview", [("document", json.dumps(it)) for it in annotated]))["Changes"]
-    except (OSError, http.client.HTTPException, ValueError) as error:
-        return (f"The running agent gives no preview: {error}.",)
-    scope = "Its preview omits stopped containers and DNS"
-    return (f"{scope}:", *(f"  {line}" for line in changes)) if changes else (f"{scope}, and finds no other change.",)
 
 
 def _addresses_in_use(router: dict[str, Any], *, with_targets: bool) -> dict[str, list[str]]:  # JSON of `/peers`
@@ -275,16 +198,13 @@ def _is_too_old(version: str) -> bool:
     return theirs < oldest
 
 
-def _get(control: str, route: str, form: Sequence[tuple[str, str]] = ()) -> str:
+def _get(control: str, route: str) -> str:
     """Raises: OSError, HTTPException, ValueError."""
     with closing(http.client.HTTPConnection("weave")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(TIMEOUT_S)
         connection.sock.connect(control)
-        if form:
-            connection.request("POST", route, urlencode(form), {"Content-Type": "application/x-www-form-urlencoded"})
-        else:
-            connection.request("GET", route)
+        connection.request("GET", route)
         response = connection.getresponse()
         if response.status != http.client.OK:
             error = _NotFound if response.status == http.client.NOT_FOUND else http.client.HTTPException

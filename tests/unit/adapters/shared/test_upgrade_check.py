@@ -37,7 +37,6 @@ def agent(control: Path) -> Iterator[FakeServer]:
     with listening(control) as server:
         server.responses["GET /version"] = "0.18.0"
         server.responses["GET /peers"] = {"Router": {"Encryption": True}}
-        server.responses["GET /policies"] = server.responses["GET /projects"] = []
         yield server
 
 
@@ -101,65 +100,6 @@ def test_old_members_are_named_and_only_absent_ones_may_be_removed(agent: FakeSe
     assert "'weave forget' has separated them" in text
 
 
-def store_policy(agent: FakeServer, spec: dict[str, object], *, option: str = "", **entry: object) -> None:
-    document = {"kind": "NetworkPolicy", "metadata": {"name": "db"}, "spec": spec}
-    defaults = {"Name": "shop/db", "AllInterfaces": False, "Author": "anna", "Containers": 0, "Document": document}
-    agent.responses["GET /policies"] = [defaults | entry]
-    agent.responses["GET /report"] = {"Configuration": {"Options": [option]}, "IPAM": {"Range": "10.32.0.0/12"}}
-    agent.responses["POST /policies/preview"] = {"Changes": ["The file cuts:", "  the published port 80/tcp of db"]}
-    members(agent)
-
-
-def test_policy_without_the_annotation_is_refused_with_its_preview(agent: FakeServer, control: Path) -> None:
-    store_policy(agent, {})
-    text = check(control)
-    assert "with the host and the outside: shop/db.\n  Add 'annotations: {weavenet/interfaces: all}'" in text
-    assert "\n      the published port 80/tcp of db\n" in text
-    assert '"annotations": {"weavenet/interfaces": "all"}' in agent.changes[0]
-    agent.responses["POST /policies/preview"] = Refusal(500, "")
-    assert "gives no preview" in check(control)
-    assert ACCEPT in check(control)
-
-
-@pytest.mark.parametrize(
-    ("settings", "step"),
-    [
-        ({"AllInterfaces": True}, ""),
-        ({"option": "--node=a"}, ""),
-        ({"Author": "kubernetes"}, ""),
-        ({"Author": "kubernetes 0123abcd", "Containers": 1}, "with kubectl"),
-        ({"Author": "user kubernetes"}, "annotations"),
-    ],
-)
-def test_policy_blocks_only_where_it_would_apply_to_more(
-    agent: FakeServer, control: Path, settings: dict[str, object], step: str
-) -> None:
-    store_policy(agent, {}, **settings)
-    assert step in check(control) if step else check(control) == ""
-
-
-@pytest.mark.parametrize(
-    ("spec", "loses_names"),
-    [
-        ({"policyTypes": ["Egress"]}, True),
-        ({"egress": [{"to": [{"podSelector": {}}, {"ipBlock": {"cidr": "10.40.0.0/16"}}]}]}, True),
-        ({"egress": [{"to": [{"ipBlock": {"cidr": "224.0.0.0/4"}}]}]}, True),
-        ({"egress": [{"to": [{"ipBlock": {"cidr": "10.0.0.0/8"}}]}]}, False),
-        ({"egress": [{"to": [{"ipBlock": {"cidr": "2001:db8::/64"}}]}]}, False),
-        ({"egress": [{"ports": [{"port": 443}]}]}, False),
-        ({"tier": "Admin", "egress": [{"action": "Deny", "to": [{"networks": ["0.0.0.0/0"]}]}]}, True),
-        ({"tier": "Admin", "egress": [{"action": "Deny", "to": [{"networks": ["192.0.2.0/24"]}]}]}, False),
-    ],
-)
-def test_stricter_egress_is_a_remark(
-    agent: FakeServer, control: Path, spec: dict[str, object], loses_names: bool
-) -> None:
-    store_policy(agent, spec, AllInterfaces=True)
-    text = check(control)
-    assert ("external DNS names: shop/db" in text, ACCEPT in text) == (loses_names, False)
-    assert "their host's overlay address: shop/db" in text
-
-
 def test_hosts_that_are_no_members_do_not_block(agent: FakeServer, control: Path) -> None:
     members(agent, ("stolen", "0.17.0", "revoked"), ("stranger", "0.17.0", "not admitted"))
     assert check(control) == ""
@@ -219,7 +159,7 @@ def test_check_understands_the_routes_of_a_real_agent(control: Path) -> None:
         ({"link": "203.0.113.2:41000"}, "vps (203.0.113.2)"),
         ({"link": "[2001:db8:7::2]:6783"}, "vps (2001:db8:7::2)"),
         ({"link": "[fe80::2%999]:6783"}, ""),
-        ({"link": "192.0.2.2:6783"}, ""),
+        ({"link": "192.0.2.77:6783"}, ""),
         ({"link": "203.0.113.2:6783", "option": "--node=n1", "target": "203.0.113.2:6783"}, ""),
         ({"link": "203.0.113.2:6783", "option": "--node=n1"}, "vps (203.0.113.2)"),
         ({"target": "203.0.113.3"}, "203.0.113.3"),
@@ -230,21 +170,31 @@ def test_public_links_and_targets_need_a_password(
     agent: FakeServer, control: Path, settings: dict[str, str], named: str
 ) -> None:
     without_password(agent, **settings)
-    text = check(control)
+    agent.responses["GET /peers"]["Router"]["Encryption"] = True
+    text = check(control, Successor(NEW, has_password=False))
     assert f"would be cut off from {named}." in text if named else text == ""
     assert check(control, Successor(NEW, has_password=True)) == ""
-    assert check(control, Successor(NEW, trusted=("0.0.0.0/0", "::/0"))) == ""
+    assert check(control, Successor(NEW, has_password=False, trusted=("0.0.0.0/0", "::/0"))) == ""
 
 
 def test_absent_members_are_named_but_refuse_nothing(agent: FakeServer, control: Path) -> None:
     without_password(agent)
+    agent.responses["GET /peers"]["Router"]["Encryption"] = True
     members(agent, ("off", "0.18.0", "not connected"))
-    assert check(control) == "members that are not connected were not examined for public addresses: off (0.18.0)"
+    text = check(control, Successor(NEW, has_password=False))
+    assert text == "members that are not connected were not examined for public addresses: off (0.18.0)"
 
 
-def test_target_that_is_refused_already_does_not_block_a_change(agent: FakeServer, control: Path) -> None:
+@pytest.mark.parametrize("version", ["0.18.0", NEW])
+def test_target_that_is_refused_already_does_not_block_a_change(agent: FakeServer, control: Path, version: str) -> None:
     without_password(agent, target="203.0.113.3")
-    assert check(control, Successor("0.18.0", trusted=())) == ""
+    assert check(control, Successor(version, trusted=())) == ""
+
+
+def test_link_is_cut_only_if_its_subnet_is_no_longer_trusted(agent: FakeServer, control: Path) -> None:
+    without_password(agent, link="192.0.2.77:6783")
+    assert check(control) == ""
+    assert "would be cut off from vps (192.0.2.77)." in check(control, Successor(NEW, trusted=()))
 
 
 def test_encryption_is_not_turned_off_under_a_public_link(agent: FakeServer, control: Path) -> None:
@@ -255,47 +205,13 @@ def test_encryption_is_not_turned_off_under_a_public_link(agent: FakeServer, con
 
 
 def test_preinst_carries_all_that_the_check_needs(agent: FakeServer, control: Path, tmp_path: Path) -> None:
-    without_password(agent, link="203.0.113.2:6783")
+    members(agent, ("vps", "0.17.0", "connected"))
     (script := tmp_path / "preinst").write_text(debian_package.maintainer_script("preinst", NEW))
     environment = {"PATH": "/usr/bin:/bin", "WEAVE_RUNTIME_DIR": str(control.parent), "TMPDIR": str(tmp_path)}
     result = subprocess.run(("sh", script, "upgrade"), env=environment, capture_output=True, text=True)
-    assert (result.returncode, "cut off from vps (203.0.113.2)" in result.stderr) == (1, True), result.stderr
+    assert (result.returncode, "before 0.18.0: vps (0.17.0)" in result.stderr) == (1, True), result.stderr
     assert list(tmp_path.iterdir()) == [script]
 
 
 def test_check_agrees_with_the_agent_on_the_oldest_release() -> None:
     assert (upgrade_check.OLDEST, upgrade_check.OLDEST_COMMIT) == (oldest_peer.OLDEST, PREVIOUS)
-
-
-def data_claim(host: str, **fields: object) -> dict:
-    usual = {"Project": "shop", "Service": "db", "Ended": False, "HasData": True, "InForce": True, "Missing": []}
-    return usual | {"Peer": host, "Host": host, "Named": ["me", "other"]} | fields
-
-
-@pytest.mark.parametrize(
-    ("claims", "misplaced", "container", "expected"),
-    [
-        ([data_claim("me")], [], {}, ""),
-        ([data_claim("me"), data_claim("other")], ["me"], {}, ""),
-        ([data_claim("me", Missing=["/srv"])], [], {}, "shop-db-1 (lacks the data that was in /srv)"),
-        ([data_claim("me", Missing=["/srv"])], [], {"State": "stopped"}, ""),
-        ([data_claim("me", InForce=False), data_claim("other")], [], {}, "shop-db-1 (has moved to other)"),
-        ([data_claim("me", InForce=False), data_claim("far", Named=["far"])], [], {}, ""),
-        ([], ["me"], {}, "shop-db-1 (is not placed on this host)"),
-        ([], ["me"], {"Peer": "other"}, ""),
-        ([], ["me"], {"HasData": False}, "will be stopped if they have data: shop-db-1"),
-    ],
-)
-def test_containers_that_would_be_stopped_are_named(
-    agent: FakeServer, control: Path, claims: list, misplaced: list, container: dict, expected: str
-) -> None:
-    agent.responses["GET /hosts"] = [{"Name": "me", "NickName": "me", "Version": "0.18.0", "State": "this host"}]
-    containers = [{"Name": "shop-db-1", "Peer": "me", "State": "ready", "HasData": True} | container]
-    agent.responses["GET /projects"] = [
-        {"Project": "shop", "Service": "db", "MisplacedOn": misplaced, "Containers": containers}
-    ]
-    agent.responses["GET /projects/data"] = {"Claims": claims}
-    text = check(control)
-    assert (expected in text, bool(text), ACCEPT in text) == (True, bool(expected), "(" in expected)
-    # The routes do not show the host that gets new services, where such a container keeps running.
-    assert "would be stopped" not in text
