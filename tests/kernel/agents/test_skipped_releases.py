@@ -117,11 +117,9 @@ def test_old_member_blocks_the_upgrade_until_it_is_upgraded(lab: Lab, too_old: s
     assert process_of("A") == process
 
     run(lab, "A", "weave", "stop")
-    # Only a new fact shows that B is still old. It must write that now, because a refused host commits nothing.
-    run(lab, "B", too_old, "hide")
     run(lab, "A", "weave", "launch", "--resume")
     assert "these hosts are older: B (0.17.0)" in run(lab, "A", "weave", "status")
-    eventually(lambda: "upgrade B to 0.18.0" in lab.run("B", too_old, "status").stdout)
+    eventually(lambda: "upgrade the older one" in lab.run("B", too_old, "status", "connections").stdout)
     run(lab, "B", previous, "upgrade")
     eventually(lambda: "established" in run(lab, "A", "weave", "status", "connections"))
     assert "older" not in run(lab, "A", "weave", "status")

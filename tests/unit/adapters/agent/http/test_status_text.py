@@ -32,7 +32,7 @@ STATUS = f"""\
         Version: {VERSION} (version check update disabled)
 
         Service: router
-       Protocol: weavenet 1..2
+       Protocol: weavenet 2..2
            Name: 02:00:00:00:00:05(me)
      Encryption: disabled
   PeerDiscovery: enabled

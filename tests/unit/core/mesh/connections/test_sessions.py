@@ -34,6 +34,7 @@ def test_hello_establishes_the_link_and_triggers_a_digest_exchange() -> None:
         (Heartbeat(), "Heartbeat before Hello"),
         (Digest(1), "Digest before Hello"),
         (hello(HIGH, protocol_min=9, protocol_max=9), "the peer supports protocol versions 9..9"),
+        (hello(HIGH, protocol_min=1, protocol_max=1), "the peer supports protocol versions 1..1"),
         (hello(ME, uid=1), "another host has this host's name"),
     ],
 )
