@@ -10,25 +10,24 @@ from dataclasses import replace
 
 from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.index import FactIndex
-from core.facts.keys import inventory_key, node_key, peer_key, project_key
+from core.facts.keys import inventory_key, node_key, project_key
 from core.facts.record_register import KUBERNETES
 from core.facts.types import (
     ContainerRecord,
     InventoryRecord,
     NodeRecord,
-    PeerRecord,
     PolicyRecord,
     ProjectRecord,
-    ServiceRecord,
 )
 from core.formats.versions import version_numbers
 from core.types import PeerName
 
 FIRST_WITH_JOBS = (0, 10, 0)
 FIRST_WITH_CLAIMS = (0, 17, 0)
-FIRST_WITH_LISTEN_ADDRESSES = (0, 18, 0)
 STOPPED = "stopped"
 """The value of `ContainerRecord.state` in the releases without jobs."""
+NO_OLDER_HOST = "needs-a-newer-release"
+"""The only host of an export whose address 0.17.0 has dropped when it rewrote the fact. No peer has this name."""
 
 
 def implies_claims(record: ProjectRecord) -> bool:
@@ -61,12 +60,3 @@ def containers_with_jobs(facts: FactIndex, peer: PeerName) -> Iterator[tuple[str
 def may_be_reserved(holder: str) -> bool:
     """Return whether an unused lease may be for a reserved address. Early ones have the holder name of a container."""
     return holder.startswith(DOCKER_IDENT_PREFIX)
-
-
-def outdated_version(facts: FactIndex, service: ServiceRecord, peer: PeerName) -> str:
-    """Return the version of an endpoint's host if it is too old to install return paths for an export, else empty.
-
-    Such a release does not find the hosts of an export with an address (`core.facts.types.NO_OLDER_HOST`).
-    """
-    record = facts.get(peer, peer_key(), PeerRecord) if service.listen_address else None
-    return record.version if record and version_numbers(record.version) < FIRST_WITH_LISTEN_ADDRESSES else ""

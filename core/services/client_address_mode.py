@@ -7,11 +7,9 @@ later, because a server may rely on either mode. An export keeps the address unl
 
 from collections.abc import Iterator
 from dataclasses import replace
-from itertools import chain
 from typing import NamedTuple
 
 from core.defaults import EXPOSED_HOLDER
-from core.facts.old_records import outdated_version
 from core.facts.types import ServiceRecord
 from core.services.attached_targets import AttachedTargets
 from core.services.listen_address import is_on_loopback
@@ -19,7 +17,6 @@ from core.services.registry import EXPORT, IMPORT, ServiceRegistry
 from core.services.return_paths import EXPORTING_HOSTS_MAX
 from core.services.target import Target, target_of
 from core.types import is_v4
-from core.wording.peer_names import PeerLabels
 
 CONSEQUENCE = "every client appears as the exporting host, which is inside the target's own subnet"
 
@@ -65,8 +62,7 @@ class ClientAddressModes:
             return "its clients are on loopback"
         if ":" in export.listen_address:
             return "it listens on an IPv6 address, and only IPv4 has return paths"
-        others = chain(self._dual_stack_targets(export), self._outdated_hosts(export))
-        return _too_many_hosts(export) or self.unusable_target(export) or next(others, "")
+        return _too_many_hosts(export) or self.unusable_target(export) or next(self._dual_stack_targets(export), "")
 
     def unusable_target(self, export: ServiceRecord) -> str:
         """Return why a target could get no connections at all with their clients' addresses; empty if each can."""
@@ -95,13 +91,6 @@ class ClientAddressModes:
         for text in export.targets:
             if not all(self._are_ipv4(export, text)):
                 yield f"{text} also serves IPv6 clients, and only IPv4 has return paths (name its IPv4 address instead)"
-
-    def _outdated_hosts(self, export: ServiceRecord) -> Iterator[str]:
-        context = self._registry.context
-        for peer in self._attached.peers_of(export) if export.listen_address else ():
-            if version := outdated_version(context.facts, export, peer):
-                label = PeerLabels(context).of(peer)
-                yield f"{label} runs {version}, which has no return paths for an export with an address"
 
     def _are_ipv4(self, export: ServiceRecord, text: str) -> list[bool]:
         """Return that for each address of a target. A container that does not exist yet gets the default subnets."""

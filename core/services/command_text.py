@@ -3,7 +3,8 @@
 import shlex
 from collections.abc import Callable, Collection, Iterable
 
-from core.facts.types import NO_OLDER_HOST, ServiceRecord
+from core.facts.old_records import NO_OLDER_HOST
+from core.facts.types import ServiceRecord
 from core.services.health_checks import NONE, TCP
 from core.services.listen_address import port_text
 from core.services.registry import EXPORT, REMOVED

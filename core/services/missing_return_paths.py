@@ -3,8 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from core.context import Context
-from core.facts.old_records import outdated_version
-from core.facts.types import EndpointRecord, ServiceRecord
+from core.facts.types import EndpointRecord
 from core.services.return_paths import gateway_of, has_return_path
 from core.types import Address, Cidr, PeerName, is_v4
 from core.wording.peer_names import PeerLabels
@@ -25,14 +24,12 @@ class MissingReturnPaths:
         """Return those of some exporting hosts through which an endpoint has no return path."""
         return tuple(host for host in exporting if not has_return_path(self._context.facts, endpoint, host))
 
-    def text(
-        self, service: ServiceRecord, peer: PeerName, endpoint: EndpointRecord, missing: Sequence[PeerName]
-    ) -> str:
+    def text(self, peer: PeerName, endpoint: EndpointRecord, missing: Sequence[PeerName]) -> str:
         """Return what an endpoint on `peer` lacks and why, as a predicate of a sentence."""
-        reason = self._reason(service, peer, endpoint, missing[0])
+        reason = self._reason(peer, endpoint, missing[0])
         return f"has no return path through {self._labels.listed(missing)}: {reason}"
 
-    def _reason(self, service: ServiceRecord, peer: PeerName, endpoint: EndpointRecord, host: PeerName) -> str:
+    def _reason(self, peer: PeerName, endpoint: EndpointRecord, host: PeerName) -> str:
         cidr = Cidr(Address(endpoint.address), endpoint.prefix)
         if not is_v4(cidr.address):
             return "only IPv4 has return paths; for IPv6 clients, export it again with --masquerade"
@@ -42,9 +39,4 @@ class MissingReturnPaths:
             return f"{self._labels.of(host)} has no address in {cidr.subnet}"
         if peer == self._context.me:
             return self._failures.get((cidr.address, host), "not published yet")
-        if version := outdated_version(self._context.facts, service, peer):
-            return (
-                f"{self._labels.of(peer)} runs {version}, which has no return paths for an export with an address; "
-                "upgrade it, or export it again with --masquerade"
-            )
         return f"run 'weave service ls' on {self._labels.of(peer)} to see why"

@@ -62,7 +62,7 @@ def test_no_release_widens_an_export_and_it_hides_no_program(lab: Lab, tmp_path:
 
     run(lab, "B", *limit)
     eventually(lambda: server_at(lab, "B", at_a) == server_at(lab, "A", at_b) == "")
-    eventually(lambda: server_at(lab, "B", "127.0.0.1") == DB)
+    eventually(lambda: server_at(lab, "B", "127.0.0.1") == server_at(lab, "A", "127.0.0.1") == DB)
 
     local_database = lab.start("B", sys.executable, "-c", SERVER, "127.0.0.1")
     eventually(lambda: server_at(lab, "B", "127.0.0.1") == "127.0.0.1")
@@ -72,7 +72,7 @@ def test_no_release_widens_an_export_and_it_hides_no_program(lab: Lab, tmp_path:
     eventually(lambda: "127.0.0.1:5432" not in run(lab, "B", "ss", "-ltn") and server_at(lab, "B", "127.0.0.1") == DB)
 
     run(lab, "B", old, "upgrade", "--force")
-    eventually(lambda: server_at(lab, "B", "127.0.0.1") == "")
+    eventually(lambda: server_at(lab, "B", "127.0.0.1") == DB)
     assert server_at(lab, "B", at_a) == server_at(lab, "A", at_b) == ""
     database.kill()
     database.communicate()

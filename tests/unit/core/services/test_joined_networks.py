@@ -87,11 +87,11 @@ def test_port_closes_before_the_address_is_removed_and_the_guard_after_it() -> N
     ]
 
 
-def test_earlier_versions_read_the_definition_as_a_removal() -> None:
+def test_the_kind_is_also_read_where_earlier_releases_have_stored_it() -> None:
     record = ServiceRecord("web", 2, "export", "tcp", 80, (), ("web:80",), (), "tcp", 7, SHOP, ("web:80 shop",))
     change = put("svc/web", record)
-    assert msgpack.unpackb(change.body)["kind"] == ""
-    assert parse(change.kind, change.body) == record
+    old = msgpack.unpackb(change.body) | {"kind": "", "network_kind": "export"}
+    assert parse(change.kind, change.body) == parse(change.kind, msgpack.packb(old)) == record
 
 
 def test_route_to_an_import_that_is_not_healthy_yet_is_not_left_to_a_later_project() -> None:

@@ -6,8 +6,8 @@ import msgpack
 import pytest
 
 from core.events import ServiceBind, ServiceSet, UnderlayChanged
-from core.facts.keys import attachment_key, peer_key, service_key
-from core.facts.types import NO_OLDER_HOST, AttachmentRecord, PeerRecord, ServiceRecord, parse, put
+from core.facts.keys import peer_key, service_key
+from core.facts.types import PeerRecord, ServiceRecord, parse, put
 from core.kernel.nat_objects import Listener
 from tests.unit.core.playbook import LOW, ME
 from tests.unit.core.services.service_host import Host, delta_of, export
@@ -97,13 +97,15 @@ def test_an_address_that_the_host_lacks_or_of_another_family_is_reported(host: H
 
 
 @pytest.mark.parametrize("hosts", [(), (ME,)])
-def test_a_release_without_addresses_finds_none_of_its_hosts_in_the_fact(hosts: tuple[str, ...]) -> None:
+def test_the_hosts_are_stored_for_the_previous_release_and_read_from_the_next_too(hosts: tuple[str, ...]) -> None:
     record = ServiceRecord("db", 1, "export", "tcp", 5432, hosts, ("db:5432",), (), "tcp", 0, listen_address=LOCAL)
     change = put(service_key("db"), record)
     assert change.body is not None
     assert parse(change.kind, change.body) == record
     stored = msgpack.unpackb(change.body)
-    assert (stored["kind"], len(stored["hosts"]), ME in stored["hosts"]) == ("export", 1, False)
+    assert stored["address_hosts"] == list(hosts)
+    stored["hosts"] = stored.pop("address_hosts")
+    assert parse(change.kind, msgpack.packb(stored)) == record
 
 
 @pytest.mark.parametrize("address", ["localhost", "0.0.0.0", "FD00::7", "127.0.0.1; flush ruleset"])
@@ -112,17 +114,8 @@ def test_a_stored_export_with_an_invalid_address_is_ignored(address: str) -> Non
     assert Host(delta_of(LOW, put(service_key("db"), record))).services() == ()
 
 
-def test_a_target_on_an_older_host_is_masqueraded_because_it_would_get_no_return_path() -> None:
-    attachment = AttachmentRecord(LOW, ("10.32.0.7/24",), "/run/netns/db", False, "attach", 0)
-    for version, port, keeps in (("0.17.0", "80", True), ("0.18.0", f"{LAN}:80", True), ("0.17.0", f"{LAN}:80", False)):
-        peer = put(peer_key(), PeerRecord("low", version, 6783, 0))
-        host = Host(delta_of(LOW, peer, put(attachment_key("db", "ethwe"), attachment)))
-        remark = host.run_command(replace(export("db", port, "10.32.0.7"), keeps_client_address=None))
-        assert (host.services()[0].keeps_client_address, "low runs 0.17.0" in remark) == (keeps, not keeps)
-
-
 def test_an_export_that_an_older_host_has_rewritten_gets_no_command_that_opens_all_addresses() -> None:
-    record = ServiceRecord("db", 1, "export", "tcp", 5432, (NO_OLDER_HOST,), ("db:5432",), (), "tcp", 0)
+    record = ServiceRecord("db", 1, "export", "tcp", 5432, ("needs-a-newer-release",), ("db:5432",), (), "tcp", 0)
     [service] = Host(delta_of(LOW, put(service_key("db"), record))).services()
     assert "export it again with ADDRESS:5432" in service.advice
     assert "weave service export" not in service.advice
