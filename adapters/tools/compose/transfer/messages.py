@@ -1,8 +1,6 @@
 """The messages of a transfer, and their encoding. It performs no I/O.
 
 Any change to them, to their order or to the digests needs a new `VERSION`. Both hosts must have the same.
-`Settings` and `Differences` precede the offer, and `Lacking` and `OtherMounts` follow it, only if both greetings
-announce them (`channel.py`).
 """
 
 import json
