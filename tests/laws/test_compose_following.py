@@ -23,8 +23,8 @@ FIRST, SECOND, THIRD = "a=db b=web c=", "a=db b= c=web", "a=db,web b= c="
 class Machine:
     nickname: str
     is_connected: bool = True
-    is_current: bool = True
-    """It does not run the previous release, which knows no serial."""
+    writes_serial: bool = True
+    """The placements that releases up to 0.17.0 have stored have none."""
     stored: Stored = field(default_factory=Stored)
     applied: Applied | None = None
     declaration: Declaration = field(default_factory=lambda: Declaration("shop"))
@@ -40,8 +40,7 @@ class Shop:
 
     def up(self, at: str, words: str = "", *, is_forced: bool = False, gossips: bool = True) -> Plan:
         machine, request = self.machines[at], Request(words.split(), is_forced)
-        followers = [PEERS[name] for name, it in self.machines.items() if it.is_current]
-        published = Published(machine.declaration, self.records, followers) if machine.is_current else None
+        published = Published(machine.declaration, self.records) if machine.writes_serial else None
         plan = plan_up(shop(), self._situation(at), request, published)
         refuse_risks(plan, request)
         machine.stored, machine.applied = plan.contents.stored, plan.contents.applied
@@ -202,9 +201,9 @@ def test_projects_that_only_share_their_name_ignore_each_other() -> None:
         network.up("c")
 
 
-def test_the_placement_of_the_previous_release_is_followed_by_a_new_host_and_then_superseded() -> None:
+def test_a_placement_without_a_serial_is_followed_by_a_new_host_and_then_superseded() -> None:
     network = Shop("")
-    network.machines["a"].is_current = False
+    network.machines["a"].writes_serial = False
     network.up("a", FIRST)
     assert network.follow() == [FIRST] * 3
     network.up("b", SECOND)
@@ -217,7 +216,5 @@ def test_the_advice_has_arguments_only_for_hosts_that_would_not_follow() -> None
     assert network.advice("a", "a=db,web b=") == "weave compose-up a=db,web b=", "c is no longer named"
     network.machines["c"].is_connected = False
     assert network.advice("a", SECOND) == f"weave compose-up {SECOND}"
-    network.machines["c"] = Machine("c", is_current=False)
-    assert network.advice("a", THIRD) == f"weave compose-up {THIRD}"
-    network.machines["c"].is_current = True
+    network.machines["c"].is_connected = True
     assert network.advice("a", "a= b c=", is_forced=True) == "weave compose-up --force a= b c="

@@ -1,7 +1,7 @@
 """Applies `core.compose.newest_placement` to a situation, and words the result. It performs no I/O."""
 
 import shlex
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from adapters.tools.compose import identity
@@ -24,8 +24,6 @@ class Published:
     """From this host's file, which its agent may not have read yet."""
     records: Mapping[str, ProjectRecord]
     """By peer name."""
-    followers: Collection[str] = ()
-    """The peer names of the hosts whose version follows this host's placement."""
 
 
 def order_of(published: Published, situation: Situation) -> PlacementOrder:
@@ -43,9 +41,9 @@ def order_of(published: Published, situation: Situation) -> PlacementOrder:
     )
 
 
-def followers_of(published: Published, situation: Situation) -> list[str]:
+def followers_of(situation: Situation) -> list[str]:
     """Return the hosts on which a command without arguments finds this host's placement."""
-    return [host.name for host in situation.hosts if host.is_connected and host.peer in published.followers]
+    return [host.name for host in situation.hosts if host.is_connected]
 
 
 def hosts_with(own: Declaration, published: Published, situation: Situation) -> list[str]:

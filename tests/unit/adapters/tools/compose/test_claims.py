@@ -162,7 +162,7 @@ def test_the_command_waits_for_a_host_that_has_not_caught_up(monkeypatch: pytest
     pauses: list[float] = []
     monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
     monkeypatch.setattr(agent, "fetch_hosts", list)
-    monkeypatch.setattr(agent, "fetch_claims", lambda: data_claims.Claims([], next(answers, False)))
+    monkeypatch.setattr(agent, "fetch_claims", lambda: data_claims.Claims([], next(answers, False), []))
     assert agent.hosts() == []
     with pytest.raises(Failure, match="has not caught up"):
         agent.hosts()
