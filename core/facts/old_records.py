@@ -28,6 +28,8 @@ STOPPED = "stopped"
 """The value of `ContainerRecord.state` in the releases without jobs."""
 NO_OLDER_HOST = "needs-a-newer-release"
 """The only host of an export whose address 0.17.0 has dropped when it rewrote the fact. No peer has this name."""
+ANNOTATION = '"annotations":{"weavenet/interfaces":"all"},'
+"""Part of the metadata of the policies that 0.18.0 has stored. It has no effect."""
 
 
 def implies_claims(record: ProjectRecord) -> bool:
@@ -47,6 +49,11 @@ def with_cluster(facts: FactIndex, writer: PeerName, record: PolicyRecord) -> Po
         return record
     node = facts.get(writer, node_key(), NodeRecord)
     return record if node is None else replace(record, cluster=node.cluster)
+
+
+def without_annotation(document: str) -> str:
+    """Return a stored policy as this release would store it."""
+    return document.replace(ANNOTATION, "", 1)
 
 
 def containers_with_jobs(facts: FactIndex, peer: PeerName) -> Iterator[tuple[str, ContainerRecord]]:

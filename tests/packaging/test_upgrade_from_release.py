@@ -42,7 +42,7 @@ PROJECT = {
 POLICY = """\
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: not-guest, namespace: shop, annotations: {weavenet/interfaces: all}}
+metadata: {name: not-guest, namespace: shop}
 spec:
   podSelector: {matchLabels: {com.docker.compose.service: db}}
   ingress:

@@ -104,8 +104,7 @@ def downgrade(lab: Lab, host: str, old_weave: str, directory: Path) -> None:
 
 
 def deny_connections_from(lab: Lab, weave: str, address: str, directory: Path) -> None:
-    metadata = {"name": "all-but-one", "annotations": {"weavenet/interfaces": "all"}}
-    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata}
+    head = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "all-but-one"}}
     rule = {"from": [{"ipBlock": {"cidr": "0.0.0.0/0", "except": [f"{address}/32"]}}]}
     (directory / "policy").write_text(json.dumps({**head, "spec": {"podSelector": {}, "ingress": [rule]}}))
     run(lab, "B", weave, "policy", "apply", str(directory / "policy"))
