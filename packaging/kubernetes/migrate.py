@@ -5,6 +5,8 @@ It needs only Python 3.8 and kubectl, and uses kubectl's current context. Every 
 See docs/how-to/kubernetes-move.md.
 """
 
+from __future__ import annotations
+
 import argparse
 import base64
 import copy
