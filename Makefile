@@ -152,6 +152,7 @@ constraints:
 	build/constraints/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools -e '.[dev]'
 	echo '# The Python packages for development, tests and releases. `make constraints` updates this file.' >constraints.txt
 	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
+	build/constraints/bin/python packaging/update_wheels.py
 	rm -rf build/constraints
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.

@@ -1,8 +1,6 @@
-"""`make deb`: builds a Debian package with all Python dependencies, for the distribution's Python.
+"""`make deb`: builds a Debian package with its own Python (`interpreter.py`), all dependencies, and their bytecode.
 
-The package is a virtual environment in /usr/lib/weavenet whose interpreter is /usr/bin/python3. One site-packages
-directory serves every version in `PYTHONS`, because extension modules have the version in their file names, and all
-other files are identical. Dependencies are pinned to the versions in this environment, with which the tests ran.
+bin/python3 and bin/weave must stay where they are: during an upgrade, the previous agent starts helpers through them.
 """
 
 import gzip
@@ -14,28 +12,22 @@ import sys
 from pathlib import Path
 
 import image
+import interpreter
 import rootfs
-import wheels
 from architectures import Architecture, native
 
 lazy from adapters.command import completion
 
-PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
-"""The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04, and the newest release."""
-NOT_COMPILED = (("frozenlist", "3.15"),)
-"""The packages that have no compiled wheel for a Python version, and fall back to their Python implementation there.
-
-The wheels for the other versions contain that code. The pure wheel must stay out of the cache, where it would match all
-versions, so that a second build would differ from the first.
-"""
 HOME = "usr/lib/weavenet"
-SITE = f"{HOME}/lib/python3/site-packages"
+PREFIX = f"{HOME}/python"
+"""Not `HOME`: there, 0.18 has a link named lib/python3.15, and dpkg never replaces a link with a directory."""
+SITE = f"{PREFIX}/{interpreter.SITE}"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
 UPGRADE_CHECK = (
     *("adapters/shared/upgrade_check.py", "adapters/shared/link_addresses.py"),
     *("core/private_addresses.py", "core/wording/password_steps.py"),
 )
-"""`preinst` carries these modules, and so needs Python before the package is unpacked."""
+"""`preinst` carries these modules, and runs them before the package is unpacked, on Python 3.11 or later."""
 UNPACK = """\
     mkdir -p "$modules/{path.parent}"
     cat >"$modules/{path}" <<'END_OF_MODULE'
@@ -57,6 +49,8 @@ and licence of each are in its .dist-info directory in
 /{site}.
 
 {packages}
+
+The licences of Python and its libraries are in /{prefix}/share/licenses.
 """
 CONTROL = """\
 Package: weavenet
@@ -64,8 +58,7 @@ Version: {version}
 Architecture: {architecture}
 Maintainer: weavenet maintainers <root@localhost>
 Installed-Size: {size}
-Pre-Depends: python3 (>= {oldest})
-Depends: python3 (<< {next}), libc6 (>= 2.28), nftables
+Depends: libc6 (>= 2.28), libgcc-s1, libsqlite3-0 (>= 3.36), nftables
 Recommends: iproute2
 Section: net
 Priority: optional
@@ -89,44 +82,47 @@ def build(directory: Path, architecture: Architecture) -> Path:
     """Build the package in a directory, and return its path. Raises: CalledProcessError, OSError."""
     tree = image.BUILD / "deb"
     shutil.rmtree(tree, ignore_errors=True)
-    fill(tree, rootfs.WHEELS, architecture)
+    fill(tree, architecture)
     print(f"deb: packing for {architecture.name} ...", flush=True)
     file = pack(tree, image.project_version(), directory, architecture)
     shutil.rmtree(tree)
     return file
 
 
-def fill(tree: Path, cache: Path, architecture: Architecture) -> None:
-    """Stage the package's files in `tree`; `cache` keeps downloads. Raises: CalledProcessError, OSError."""
-    site = tree / SITE
-    site.mkdir(parents=True)
-    dependencies = rootfs.python_versions()
-    wheels.remove_other_versions(dependencies, cache)
-    for version in PYTHONS:
-        wanted = {name: pin for name, pin in dependencies.items() if (name, version) not in NOT_COMPILED}
-        for wheel in wheels.download(wanted, version, architecture, cache):
-            wheels.unpack(wheel, site)
-        (tree / HOME / "lib" / f"python{version}").symlink_to("python3")
-    _check_versions(site)
-    subprocess.run(("llvm-strip", "--strip-unneeded", *site.rglob("*.so")), check=True)
-    for file in rootfs.project_files(architecture):
-        copy(file, site / file.relative_to(rootfs.ROOT))
-    _write(tree / HOME / "pyvenv.cfg", "home = /usr/bin\ninclude-system-site-packages = false\n")
+def fill(tree: Path, architecture: Architecture) -> None:
+    """Stage the package's files in `tree`. Raises: CalledProcessError, OSError."""
+    _copy_tree(python_directory(architecture), tree / PREFIX)
+    files = [file.relative_to(rootfs.ROOT) for file in rootfs.project_files(architecture)]
+    for file in files:
+        copy(rootfs.ROOT / file, tree / SITE / file)
+    packages = sorted({tree / SITE / file.parts[0] for file in files})
+    interpreter.compile_modules(*packages, target=tree, prefix="/")
     _write(tree / HOME / "bin/weave", WEAVE, mode=0o755)
-    (tree / HOME / "bin/python3").symlink_to("/usr/bin/python3")
+    (tree / HOME / "bin/python3").symlink_to(f"../python/{interpreter.PROGRAM}")
     (tree / "usr/bin").mkdir()
     (tree / "usr/bin/weave").symlink_to(f"/{HOME}/bin/weave")
     _add_system_files(tree)
+
+
+def python_directory(architecture: Architecture) -> Path:
+    """Return the package's `PREFIX` without this project, from a cache if possible. Raises: CalledProcessError."""
+    inputs = b"".join(file.read_bytes() for file in rootfs.INPUTS) + f"{PREFIX} {rootfs.python_versions()}".encode()
+    cache = image.BUILD / "python" / architecture.name
+    directory = cache / hashlib.sha256(inputs).hexdigest()[:16]
+    with image.locked(cache):
+        if not directory.exists():
+            interpreter.remove(cache, "*")
+            rootfs.add_python(cache / "unfinished", f"/{PREFIX}", architecture)
+            (cache / "unfinished").rename(directory)
+    return directory
 
 
 def pack(tree: Path, version: str, directory: Path, architecture: Architecture, *, level: int = 10) -> Path:
     """Pack a staged tree at a zstd compression level; return the package's path. Raises: CalledProcessError."""
     shutil.rmtree(tree / "DEBIAN", ignore_errors=True)
     size = sum(path.lstat().st_size for path in tree.rglob("*") if path.is_file()) >> 10
-    newest = int(PYTHONS[-1].partition(".")[2])
-    fields = {"oldest": PYTHONS[0], "next": f"3.{newest + 1}~", "size": size}
     _write(tree / "DEBIAN/md5sums", _md5sums(tree))
-    _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture.name, **fields))
+    _write(tree / "DEBIAN/control", CONTROL.format(version=version, architecture=architecture.name, size=size))
     for name in SCRIPTS:
         _write(tree / "DEBIAN" / name, maintainer_script(name, version), mode=0o755)
     file = directory / f"weavenet_{version}_{architecture.name}.deb"
@@ -150,13 +146,15 @@ def _md5sums(tree: Path) -> str:
     return "".join(f"{digest}  {file.relative_to(tree)}\n" for digest, file in zip(digests, files, strict=True))
 
 
-def _check_versions(site: Path) -> None:
-    """Check that each extension module exists for every Python version, except for `NOT_COMPILED`."""
-    tags = [f".cpython-{version.replace('.', '')}-" for version in PYTHONS]
-    for path in site.rglob(f"*{tags[0]}*.so"):
-        for version, tag in zip(PYTHONS, tags, strict=True):
-            other = path.with_name(path.name.replace(tags[0], tag))
-            assert other.exists() or (path.parent.name, version) in NOT_COMPILED, f"{other} is missing"
+def _copy_tree(source: Path, target: Path) -> None:
+    """Copy files and links without their times, which would make the package depend on the age of a cache."""
+    for path in sorted(source.rglob("*")):
+        copied = target / path.relative_to(source)
+        if path.is_symlink():
+            copied.parent.mkdir(parents=True, exist_ok=True)
+            copied.symlink_to(path.readlink())
+        elif path.is_file():
+            copy(path, copied)
 
 
 def _add_system_files(tree: Path) -> None:
@@ -172,7 +170,7 @@ def _add_system_files(tree: Path) -> None:
     page.parent.mkdir(parents=True)
     page.write_bytes(gzip.compress((rootfs.ROOT / "docs/reference/weave.1").read_bytes(), mtime=0))
     packages = "\n".join(f"  {name} {version}" for name, version in rootfs.python_versions().items())
-    _write(tree / "usr/share/doc/weavenet/copyright", COPYRIGHT.format(site=SITE, packages=packages))
+    _write(tree / "usr/share/doc/weavenet/copyright", COPYRIGHT.format(site=SITE, prefix=PREFIX, packages=packages))
 
 
 def copy(file: Path, target: Path, mode: int | None = None) -> None:

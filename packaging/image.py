@@ -1,6 +1,6 @@
 """`make image`: builds the agent's image as a tar for `docker load`, without Docker and without root.
 
-The image has two reproducible layers, which are cached by their inputs: the Debian and PyPI packages, and this project.
+The image has two reproducible layers, which are cached by their inputs: the base with Python, and this project.
 Concurrent builds are serialised. The script `weave`, which installs the image on a host, is written next to it.
 """
 
@@ -18,7 +18,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import rootfs
-import wheels
 from architectures import Architecture, native
 
 lazy from core.version import VERSION
@@ -35,7 +34,7 @@ def main() -> int:
     """Build the image for this machine's architecture, and print its path."""
     version = project_version()
     image = BUILD / f"weave-{version}.tar"
-    with _locked(BUILD):
+    with locked(BUILD):
         build(image, native())
         write_install_script(BUILD)
     print(f"image: weavenet/weave:{version}, {image.stat().st_size >> 20} MiB")
@@ -72,8 +71,8 @@ def project_version() -> str:
 def layers(architecture: Architecture) -> tuple[Path, Path]:
     """Return the tars of both layers, building them unless they are cached."""
     directory = LAYERS / architecture.name
-    tools = Path(rootfs.__file__).read_bytes() + Path(wheels.__file__).read_bytes()
-    with _locked(directory):
+    tools = b"".join(file.read_bytes() for file in rootfs.INPUTS)
+    with locked(directory):
         versions = json.dumps([rootfs.debian_versions(architecture), rootfs.python_versions()]).encode()
         base_key = hashlib.sha256(tools + versions)
         application_key = hashlib.sha256(tools)
@@ -95,7 +94,8 @@ def unpack(tree: Path, architecture: Architecture) -> None:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
+def locked(directory: Path) -> Iterator[None]:
+    """Create a directory if necessary, and keep other builds out of it."""
     directory.mkdir(parents=True, exist_ok=True)
     descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:

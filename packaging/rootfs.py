@@ -1,4 +1,4 @@
-"""Assembles the root file system of the agent's image: Debian packages, Python packages and this project.
+"""Assembles the root file system of the agent's image: Debian packages, Python with its packages, and this project.
 
 As for distroless images, Debian packages are downloaded and unpacked, without running their scripts. Python packages
 have the versions in the virtual environment, with which the tests ran. There is no shell and no package manager. The
@@ -15,6 +15,7 @@ import tomllib
 from importlib.metadata import distribution
 from pathlib import Path
 
+import interpreter
 import wheels
 from architectures import Architecture
 from pip._vendor.packaging.requirements import Requirement
@@ -28,22 +29,12 @@ UNIT = ROOT / "packaging" / "weave.service"
 SOURCES = ("crdt", "core", "datapath", "adapters")
 SUFFIXES = (".py", ".o", ".c", ".css", ".html", ".mjs", ".svg", "")
 """Files without a suffix are the shim and CNI binaries. The simulator is not included."""
-PYTHON = "3.11"
-"""Debian 12's version, which the extension modules and the bytecode must match."""
-COMPILER = Path(f"/usr/bin/python{PYTHON}")
-PACKAGES = ("python3.11-minimal", "libpython3.11-stdlib", "nftables", "iptables")
-UNWANTED_PACKAGES = re.compile(
-    r"dpkg|tar|libacl1|libselinux1|libpcre2.*|libzstd1|gcc-\d+-base|media-types|readline-common|libreadline8"
-    r"|libdb5\.3|libgssapi.*|libk5crypto3|libkrb5.*|libkeyutils1|libcom-err2|libnsl2|libtirpc.*|libncursesw6"
-)
-"""These are needed only by maintainer scripts, and by Python modules that are removed below."""
+PACKAGES = ("libsqlite3-0", "nftables", "iptables")
+UNWANTED_PACKAGES = re.compile(r"gcc-\d+-base")
+"""This has only documentation."""
 UNWANTED_FILES = (
     *("usr/share/[!d]*", "usr/share/d[!o]*", "usr/share/doc/*/[!c]*", "usr/share/doc/*/changelog*"),
     *("etc/*", "lib/*/libnss_hesiod*", "usr/lib/*/gconv", "usr/lib/binfmt.d", "usr/lib/mime", "usr/lib/systemd"),
-    *(f"usr/lib/python3.11/{name}" for name in ("config-*", "distutils", "ensurepip", "idlelib", "lib2to3")),
-    *(f"usr/lib/python3.11/{name}" for name in ("pydoc_data", "test", "tkinter", "turtledemo")),
-    *(f"usr/lib/python3.11/lib-dynload/{name}.*" for name in ("_curses*", "_dbm", "_gdbm", "_tkinter", "nis")),
-    *("usr/lib/python3.11/lib-dynload/readline.*", "usr/lib/python3.11/sitecustomize.py"),
 )
 """The files in /etc are replaced by `FILES`. Of the documentation, only copyright files are kept."""
 FILES = {
@@ -52,9 +43,11 @@ FILES = {
     "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
     "usr/bin/weave": "#!/usr/bin/python3 -P\nimport sys\nfrom adapters.command.cli import main\nsys.exit(main())\n",
 }
-DIRECTORIES = ("dev", "etc", "proc", "root", "run", "sys", "tmp", "var/lib/weave", "usr/lib/python3/dist-packages")
-LINKS = {"usr/bin/python3": "python3.11", "var/run": "/run"}
-SITE = "usr/lib/python3/dist-packages"
+DIRECTORIES = ("dev", "etc", "proc", "root", "run", "sys", "tmp", "var/lib/weave")
+LINKS = {"var/run": "/run"}
+SITE = f"usr/{interpreter.SITE}"
+INPUTS = (Path(__file__), Path(wheels.__file__), wheels.LOCK, *interpreter.INPUTS)
+"""The files on which the result of `add_python` depends."""
 MODULES = (
     "adapters.agent.__main__",
     *(f"adapters.agent.subcommands.{name}" for name in ("agent", "doctor", "history", "setup", "stop_and_reset")),
@@ -62,6 +55,7 @@ MODULES = (
     "adapters.dns_server.worker",
     "datapath.sleeve.worker",
     "sqlite3",
+    "ssl",
 )
 """The modules of the agent and its helper processes, which are test-imported in the finished tree."""
 
@@ -79,14 +73,13 @@ def debian_records(architecture: Architecture) -> list[str]:
 
 
 def python_versions() -> dict[str, str]:
-    """Return the version of every Python package that the project needs on Debian 12, by normalised name."""
-    environment = {"extra": "", "python_version": PYTHON, "python_full_version": f"{PYTHON}.2"}
+    """Return the version of every Python package that the project needs, by normalised name."""
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
     versions: dict[str, str] = {}
     while needed:
         requirement = Requirement(needed.pop())
         name = canonicalize_name(requirement.name)
-        if name in versions or (requirement.marker and not requirement.marker.evaluate(environment)):
+        if name in versions or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
             continue
         installed = distribution(name)
         versions[name] = installed.version
@@ -96,15 +89,12 @@ def python_versions() -> dict[str, str]:
 
 def make_base(tree: Path, architecture: Architecture) -> None:
     """Fill a directory with Debian's programs and the Python packages. Raises: CalledProcessError, OSError."""
-    if not COMPILER.exists():
-        raise SystemExit(f"image: {COMPILER} is needed to compile the image's modules; build the image on Debian 12")
     _apt_install(architecture, "--download-only")
     for name, _, version in (spec.partition("=") for spec in debian_versions(architecture)):
         (package,) = (APT / architecture.name).glob(f"{name}_{version.replace(':', '%3a')}_*.deb")
         subprocess.run(("dpkg-deb", "--extract", package, tree), check=True)
     for pattern in UNWANTED_FILES:
-        for path in tree.glob(pattern):
-            _remove(path)
+        interpreter.remove(tree, pattern)
     for directory in DIRECTORIES:
         (tree / directory).mkdir(parents=True, exist_ok=True)
     for link, target in LINKS.items():
@@ -112,11 +102,17 @@ def make_base(tree: Path, architecture: Architecture) -> None:
     for file, text in FILES.items():
         (tree / file).write_text(text)
     (tree / "usr/bin/weave").chmod(0o755)
-    for wheel in wheels.download(python_versions(), PYTHON, architecture, WHEELS):
-        wheels.unpack(wheel, tree / SITE)
-    libraries = [path for path in (tree / SITE).rglob("*.so*") if path.is_file()]
-    subprocess.run(("llvm-strip", "--strip-unneeded", *libraries), check=True)
-    _compile(tree / "usr/lib", tree)
+    add_python(tree / "usr", "/usr", architecture)
+
+
+def add_python(target: Path, prefix: str, architecture: Architecture) -> None:
+    """Add Python and the dependencies to `target`, which will be installed as `prefix`. Raises: CalledProcessError."""
+    interpreter.unpack(target, prefix, architecture)
+    site = target / interpreter.SITE
+    for wheel in wheels.download(python_versions(), architecture, WHEELS):
+        wheels.unpack(wheel, site)
+    subprocess.run(("llvm-strip", "--strip-unneeded", *site.rglob("*.so")), check=True)
+    interpreter.compile_modules(target / interpreter.LIBRARY, target=target, prefix=prefix)
 
 
 def make_application(tree: Path, architecture: Architecture) -> None:
@@ -125,7 +121,7 @@ def make_application(tree: Path, architecture: Architecture) -> None:
         target = tree / SITE / file.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(file, target)
-    _compile(tree / SITE, tree)
+    interpreter.compile_modules(tree / SITE, target=tree, prefix="/")
     (tree / "usr/lib/systemd/system").mkdir(parents=True)
     shutil.copy(UNIT, tree / "usr/lib/systemd/system")
 
@@ -214,17 +210,3 @@ def _apt_options(architecture: Architecture) -> tuple[str, ...]:
         )
         subprocess.run(("apt-get", "-qq", *options, "update"), check=True)
     return options
-
-
-def _compile(directory: Path, tree: Path) -> None:
-    """Precompile the sources, which shortens the agent's startup by two seconds."""
-    # Use a fresh process, because the bytecode depends on which strings the compiler has interned before.
-    options = ("-q", "--invalidation-mode=unchecked-hash", "-s", tree, "-p", "/")
-    subprocess.run((COMPILER, "-I", "-S", "-m", "compileall", *options, directory), check=True)
-
-
-def _remove(path: Path) -> None:
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from email.parser import HeaderParser
 from urllib.parse import quote
 
+import interpreter_lock
 import rootfs
 from architectures import Architecture
 
@@ -21,6 +22,8 @@ lazy from cyclonedx.validation.json import JsonStrictValidator
 
 DEBIAN_RELEASE = "12"
 DEBIAN_VERSION = re.compile(r"(?:(?P<Epoch>\d+):)?(?P<Version>.+?)(?:-(?P<Release>[^-]+))?")
+CPES = {"python": "python:python", "openssl": "openssl:openssl"}
+"""The vendor and product under which scanners look up vulnerabilities, which conda-forge does not publish."""
 Component = dict[str, object]
 
 
@@ -38,7 +41,7 @@ class DebianPackage:
 def of_release(version: str, architecture: Architecture) -> str:
     """Return the validated SBOM of an architecture's files. Raises: CalledProcessError, ValueError.
 
-    The image and the plugin contain all of its components; the Debian package contains only the Python packages.
+    The image and the plugin contain all of its components; the Debian package contains all but Debian's.
     """
     # apt prints a record for each source that offers a package.
     packages = {package.name: package for package in map(parse_record, rootfs.debian_records(architecture))}
@@ -65,18 +68,19 @@ def parse_record(text: str) -> DebianPackage:
 
 
 def document(version: str, machine: str, debian: Sequence[DebianPackage], python: Mapping[str, str]) -> str:
-    """Return the SBOM as JSON; `python` maps the names of Python packages to their versions."""
+    """Return the SBOM as JSON; `python` maps Python packages to their versions. The lock adds the interpreter."""
     system = {"bom-ref": "debian", "type": "operating-system", "name": "debian", "version": DEBIAN_RELEASE}
     debs = [_debian_component(package) for package in debian]
     wheels = [_python_component(name, number) for name, number in python.items()]
+    conda = [_conda_component(pin) for pin in interpreter_lock.read(machine)]
     content = {
         "metadata": {
             "component": {"bom-ref": "weavenet", "type": "application", "name": "weavenet", "version": version},
             "properties": [{"name": "architecture", "value": machine}],
         },
-        "components": [system, *debs, *wheels],
+        "components": [system, *debs, *conda, *wheels],
         "dependencies": [
-            {"ref": "weavenet", "dependsOn": [component["bom-ref"] for component in (system, *wheels)]},
+            {"ref": "weavenet", "dependsOn": [component["bom-ref"] for component in (system, *conda, *wheels)]},
             {"ref": "debian", "dependsOn": [component["bom-ref"] for component in debs]},
         ],
     }
@@ -94,6 +98,15 @@ def _debian_component(package: DebianPackage) -> Component:
     source = {"Name": package.source_name, **parts.groupdict()}
     properties = [{"name": f"aquasecurity:trivy:Src{key}", "value": value} for key, value in source.items() if value]
     return _component("deb/debian", package.name, package.version, qualifiers) | {"properties": properties}
+
+
+def _conda_component(pin: interpreter_lock.Pin) -> Component:
+    qualifiers = f"?build={pin.build}&channel={interpreter_lock.CHANNEL}&subdir={interpreter_lock.SUBDIRS[pin.machine]}"
+    component = _component("conda", pin.name, pin.version, qualifiers)
+    component["hashes"] = [{"alg": "SHA-256", "content": pin.sha256}]
+    if pin.name in CPES:
+        component["cpe"] = f"cpe:2.3:a:{CPES[pin.name]}:{pin.version}:*:*:*:*:*:*:*"
+    return component
 
 
 def _python_component(name: str, version: str) -> Component:

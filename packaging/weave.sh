@@ -10,10 +10,12 @@ root=/usr/local/lib/weavenet/$version
 fail() { echo "weave: $*" >&2; exit 1; }
 
 # wrap SCRIPT PROGRAM: write a script that runs a program of the image with the libraries of the image.
+# Its OpenSSL would look for the host's certificate authorities in /usr/ssl.
 wrap() {
     rm -f "$root.new/$1"
     cat > "$root.new/$1" <<END
 #!/bin/sh
+export SSL_CERT_DIR="\${SSL_CERT_DIR:-/etc/ssl/certs}"
 exec $root/$libraries/${loader##*/} --library-path $root/$libraries:$root/usr/$libraries --argv0 $root/$1 $root/$2 "\$@"
 END
     chmod +x "$root.new/$1"
@@ -51,7 +53,7 @@ done
 libraries=lib/$(uname -m)-linux-gnu
 loader=$(echo "$root.new/$libraries"/ld-linux*)
 [ -x "$loader" ] || fail "$image is for another architecture; download weave-$version-$architecture.tar"
-wrap usr/bin/python3 usr/bin/python3.11
+wrap usr/bin/python3 "usr/bin/$(readlink "$root.new/usr/bin/python3")"
 wrap tools/nft usr/sbin/nft
 mv "$root.new/usr/bin/weave" "$root.new/usr/bin/weave.py"
 install "$0" "$root.new/usr/bin/weave"

@@ -120,7 +120,7 @@ class SystemdHost(Machine):
         """Run a maintainer script of the Debian package for the command that is installed."""
         script = (ROOT / "packaging/debian" / name).read_text().replace("home=/usr/lib/weavenet\n", "home=/run/deb\n")
         assert "/usr/lib" not in script
-        self.run("mkdir", "-p", "/run/deb/bin", "/run/deb/lib/python3/site-packages")
+        self.run("mkdir", "-p", "/run/deb/bin")
         self.run("ln", "-sf", "/usr/local/bin/weave", "/run/deb/bin/")
         self.run(
             "sh", "-c", f"""echo 'exec {sys.executable} "$@"' > /run/deb/bin/python3; chmod +x /run/deb/bin/python3"""

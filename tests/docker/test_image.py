@@ -90,8 +90,8 @@ def test_image_contains_the_agent_and_ebpf_object_but_no_shell() -> None:
             if member.name.endswith("layer.tar"):
                 with tarfile.open(fileobj=image.extractfile(member)) as layer:
                     names += layer.getnames()
-    assert "usr/lib/python3/dist-packages/adapters/agent/main.py" in names
-    assert "usr/lib/python3/dist-packages/datapath/bpf/weave.bpf.o" in names
+    assert "usr/lib/python3.15/site-packages/adapters/agent/main.py" in names
+    assert "usr/lib/python3.15/site-packages/datapath/bpf/weave.bpf.o" in names
     assert "usr/share/doc/libc6/copyright" in names
     assert not [name for name in names if re.search(r"(^|/)bin/(sh|bash|dash|dpkg|apt)$|\.deb$", name)]
 

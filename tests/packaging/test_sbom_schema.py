@@ -15,7 +15,7 @@ def test_the_sbom_of_a_release_is_valid_and_lists_each_package_once() -> None:
     text = sbom.of_release("1.2.3", native())
     sbom.validate(text)
     names = [component["name"] for component in json.loads(text)["components"]]
-    assert {"libc6", "nftables", "pynacl", "typing-extensions"} <= set(names)
+    assert {"libc6", "nftables", "python", "openssl", "pynacl", "cryptography"} <= set(names)
     assert len(names) == len(set(names))
 
 

@@ -3,6 +3,7 @@
 import json
 import uuid
 
+import interpreter_lock
 import pytest
 import sbom
 
@@ -26,10 +27,18 @@ def document(*records: str) -> str:
     ],
 )
 def test_debian_component_names_its_source_package(record: str, upstream: str, source: dict[str, str]) -> None:
-    _, component, _ = json.loads(document(record))["components"]
+    _, component, *_ = json.loads(document(record))["components"]
     assert component["purl"].endswith(f"&distro=debian-12&upstream={upstream}")
     properties = {item["name"]: item["value"] for item in component["properties"]}
     assert properties == {f"aquasecurity:trivy:Src{key}": value for key, value in source.items()}
+
+
+def test_the_interpreter_and_its_libraries_are_listed_with_their_checksums() -> None:
+    components = {item["name"]: item for item in json.loads(document())["components"]}
+    for pin in interpreter_lock.read("x86_64"):
+        assert components[pin.name]["purl"].startswith(f"pkg:conda/{pin.name}@{pin.version}?")
+        assert components[pin.name]["hashes"] == [{"alg": "SHA-256", "content": pin.sha256}]
+    assert components["openssl"]["cpe"].startswith("cpe:2.3:a:openssl:openssl:3.")
 
 
 def test_serial_number_depends_only_on_the_content() -> None:
