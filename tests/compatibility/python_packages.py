@@ -7,6 +7,7 @@ import re
 import sys
 import tomllib
 from pathlib import Path
+from typing import Literal
 
 from tests.support import download_cache as cache
 
@@ -35,9 +36,8 @@ TESTS = (
     ),
     "tests/unit/docs/test_reference.py",
 )
-"""The tests that best exercise the libraries and the differences between Python versions."""
+"""The tests that best exercise the libraries."""
 WHAT = "Python packages"
-OLDEST_PYTHON = "/usr/bin/python3.11"
 
 
 def requirements() -> tuple[str, ...]:
@@ -53,37 +53,24 @@ def oldest(requirement: str) -> str:
     return f"{lowest[1]}=={lowest[2]}"
 
 
-def oldest_environment() -> Path:
-    """Return the interpreter of a virtual environment with the oldest versions, on Debian 12's Python.
-
-    Raises: UnavailableError.
-    """
-    specs = (*map(oldest, requirements()), *TEST_TOOLS)
-
-    def make(path: Path) -> None:
-        cache.run(OLDEST_PYTHON, "-m", "venv", "--without-pip", path, what=WHAT)
-        _install(specs, python=path / "bin" / "python")
-
-    with cache.locked("python-oldest"):
-        return cache.made("python-oldest", cache.key_of((OLDEST_PYTHON, *specs)), make) / "bin" / "python"
-
-
-def newest_for(version: str) -> Path:
-    """Return a directory with the newest versions for another Python, such as `3.14`. Raises: UnavailableError."""
-    specs = (*requirements(), *TEST_TOOLS)
-    name = f"python-{version}"
+def environment(age: Literal["oldest", "newest"]) -> Path:
+    """Return the interpreter of a virtual environment with such versions. Raises: UnavailableError."""
+    libraries = map(oldest, requirements()) if age == "oldest" else requirements()
+    specs = (*libraries, *TEST_TOOLS)
+    name = f"python-{age}"
 
     def make(path: Path) -> None:
-        _install(specs, "--target", path, "--no-compile", "--python-version", version, "--implementation", "cp")
+        cache.run(sys.executable, "-m", "venv", "--without-pip", path, what=WHAT)
+        _install(specs, path / "bin" / "python")
 
     with cache.locked(name):
-        return cache.newest(name, specs, make)
+        return cache.newest(name, (sys.base_prefix, *specs), make) / "bin" / "python"
 
 
-def _install(specs: tuple[str, ...], *options: str | Path, python: str | Path = sys.executable) -> None:
+def _install(specs: tuple[str, ...], python: Path) -> None:
     pip = (sys.executable, "-m", "pip", "--python", python, "install", "--quiet", "--only-binary=:all:")
     try:
-        cache.run(*pip, *options, *specs, what=WHAT)
+        cache.run(*pip, *specs, what=WHAT)
     except cache.UnavailableError as error:
         if re.search("from versions: (?!none)|ResolutionImpossible", str(error)):
             # Other versions are available, or the requirements conflict, so this is not a network or registry failure.

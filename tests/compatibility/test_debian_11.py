@@ -1,4 +1,4 @@
-"""Tests the container image and the `weave` script on Debian 11, whose Python and libc are too old for the package."""
+"""Tests the container image and the `weave` script on Debian 11, whose SQLite is too old for the package."""
 
 import os
 import subprocess

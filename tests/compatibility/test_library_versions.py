@@ -1,4 +1,4 @@
-"""Tests the oldest allowed libraries on the oldest supported Python. All other tests use the newest of both."""
+"""Tests the oldest and the newest libraries that `pyproject.toml` allows. All other tests use the pinned ones."""
 
 import json
 import os
@@ -15,13 +15,13 @@ from tests.support.marks import NEEDS_PRIVILEGES
 TIMEOUT_S = 900
 
 
-@pytest.fixture(scope="module")
-def python() -> Path:
-    """Return the interpreter of an environment with the oldest versions."""
+@pytest.fixture(scope="module", params=["oldest", "newest"])
+def python(request: pytest.FixtureRequest) -> Path:
+    """Return the interpreter of an environment with such versions."""
     try:
-        return python_packages.oldest_environment()
+        return python_packages.environment(request.param)
     except UnavailableError as error:
-        pytest.skip(f"NOTHING IS TESTED WITH THE OLDEST VERSIONS: {error}")
+        pytest.skip(f"NOTHING IS TESTED WITH THE {request.param.upper()} VERSIONS: {error}")
 
 
 def run(python: Path, *args: str | Path, **environment: str) -> None:

@@ -17,7 +17,7 @@ from tests.support import download_cache as cache
 
 PACKAGES = (
     *("apparmor", "dbus", "libpam-systemd", "systemd-timesyncd", "ifupdown", "openssh-server"),
-    *("busybox-static", "curl", "docker.io", "iproute2", "nftables", "python3", "tcpdump"),
+    *("busybox-static", "curl", "docker.io", "iproute2", "nftables", "tcpdump"),
 )
 KERNELS = {AMD64: "linux-image-amd64", ARM64: "linux-image-cloud-arm64"}
 """The cloud kernel has far fewer modules to unpack under emulation."""

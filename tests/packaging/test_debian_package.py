@@ -9,6 +9,7 @@ from pathlib import Path
 
 import debian_package
 import image
+import interpreter
 import pytest
 from architectures import native
 
@@ -17,8 +18,7 @@ from tests.support import debian_root
 from tests.support import download_cache as cache
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import DockerHost, eventually
-from tests.support.feature_probes import can_reach_python_package_index
-from tests.support.root_host import PRODUCT, RootHost
+from tests.support.root_host import PRODUCT, RootHost, shipped_python
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"THE DEBIAN PACKAGE IS NOT TESTED: {WHY_NOT}")
@@ -45,16 +45,15 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
     directory = tmp_path_factory.mktemp("packages")
     tree = directory / "tree"
     version = image.project_version()
-    with cache.locked("wheels"):
-        try:
-            debian_package.fill(tree, cache.folder() / "wheels", native())
-        except subprocess.CalledProcessError as error:
-            if can_reach_python_package_index():
-                raise
-            pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
+    try:
+        shipped_python()
+    except cache.UnavailableError as error:
+        pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
+    debian_package.fill(tree, native())
     first = debian_package.pack(tree, version, directory, native(), level=1)
     module = tree / debian_package.SITE / "core" / "version.py"
     module.write_text(module.read_text().replace(f'"{version}"', f'"{NEXT}"'))
+    interpreter.compile_modules(module, target=tree, prefix="/")
     second = debian_package.pack(tree, NEXT, directory, native(), level=1)
     shutil.rmtree(tree)
     return first, second
@@ -62,7 +61,7 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
 
 @pytest.fixture
 def host(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[RootHost]:
-    """A Debian 12 host that has only the package files, and no checkout of this project."""
+    """A Debian 12 host that has only the package files: no Python, and no checkout of this project."""
     try:
         root = debian_12()
     except cache.UnavailableError as error:
@@ -88,7 +87,7 @@ def debian_12() -> Path:
 
 
 def apt(host: RootHost, *args: str) -> str:
-    """Run apt-get as a user's shell would, so that Python writes bytecode into the package's own directories."""
+    """Run apt-get as a user's shell would, so that Python uses the package's own bytecode."""
     settings = ("-u", "PYTHONPATH", "-u", "PYTHONPYCACHEPREFIX", "DEBIAN_FRONTEND=noninteractive")
     return host("env", *settings, "apt-get", "--yes", "--no-install-recommends", *args)
 
@@ -97,6 +96,7 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
     first, second = (f"{PRODUCT}/{package.name}" for package in packages)
     host("mkdir", "-p", "/var/lib/dpkg/info", "/var/lib/dpkg/updates", "/var/lib/apt/lists")
     host("cp", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
+    assert host.try_run("sh", "-c", "command -v python3").stdout == ""
     apt(host, "install", first)
     host("weave", "launch", "--ipalloc-init", "consensus=1")
     address = host("weave", "expose")
@@ -118,7 +118,7 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
 
 @pytest.fixture
 def newest(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[DockerHost]:
-    """A host with the newest Python and Docker of Debian, and the package."""
+    """A host with the newest Docker of Debian, and the package."""
     try:
         root = debian_root.newest_docker()
     except cache.UnavailableError as error:

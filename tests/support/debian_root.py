@@ -25,7 +25,7 @@ HOST_WITH_DOCKER = (
 )
 HOST_WITH_APT = (
     *("apt", "base-passwd", "bash", "coreutils", "dash", "diffutils", "findutils", "grep", "libc-bin", "sed"),
-    *("iproute2", "mount", "nftables", "python3", "tar", "tini", "util-linux"),
+    *("iproute2", "libsqlite3-0", "mount", "nftables", "tar", "tini", "util-linux"),
 )
 APPLICATIONS = (
     *("base-passwd", "busybox-static", "coreutils", "dash", "libc-bin"),

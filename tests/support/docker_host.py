@@ -19,9 +19,9 @@ class DockerHost(RootHost):
 
     dockerd_options: tuple[str, ...] = ()
 
-    def __init__(self, root: Path, packages: Path, directory: Path, checkout: Path = CHECKOUT) -> None:
+    def __init__(self, root: Path, python: Path, directory: Path, checkout: Path = CHECKOUT) -> None:
         self.name, self._directory = f"wnl{os.getpid()}", directory
-        self._paths = (root, packages, directory / "memory", checkout, directory / "disk")
+        self._paths = (root, python, directory / "memory", checkout, directory / "disk")
 
     def __enter__(self) -> DockerHost:
         for name in ("memory", "disk"):

@@ -8,12 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.compatibility import python_packages
-from tests.docker.versions.newest_docker import python_version
 from tests.support import debian_root
 from tests.support.docker_host import DockerHost
 from tests.support.download_cache import UnavailableError
 from tests.support.namespace_machine import ClusterMachine
+from tests.support.root_host import shipped_python
 
 DOCKERS = ("installed", "newest")
 OLDER_DOCKER = pytest.mark.nightly("the older Docker")
@@ -56,7 +55,7 @@ def unstarted_host(kind: str, directory: Path) -> DockerHost:
     else:
         try:
             root = debian_root.newest_docker()
-            host = DockerHost(root, python_packages.newest_for(python_version(root)), directory)
+            host = DockerHost(root, shipped_python(), directory)
         except UnavailableError as error:
             pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
     return host

@@ -1,7 +1,6 @@
 """Helpers for hosts with the newest Docker. Tests that need it import `pytestmark` from here."""
 
 import subprocess
-from pathlib import Path
 
 import pytest
 
@@ -10,11 +9,6 @@ from tests.support import debian_root
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {WHY_NOT}")
 ADDRESSES = ("198.18.9.1", "198.18.9.2")
-
-
-def python_version(root: Path) -> str:
-    """Return the Python version of a root filesystem, such as `3.14`."""
-    return (root / "usr/bin/python3").readlink().name.removeprefix("python")
 
 
 def create_linked_namespaces(first: str, other: str) -> None:

@@ -7,13 +7,12 @@ from typing import Any
 
 import pytest
 
-from tests.compatibility import python_packages
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
-from tests.docker.versions.newest_docker import python_version
 from tests.support import debian_root
 from tests.support import download_cache as cache
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost, eventually
+from tests.support.root_host import shipped_python
 
 SLEEPING = (IMAGE, "sleep", "1000")
 CREATE = """
@@ -28,10 +27,10 @@ assert status == 201, body
 def launched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
     try:
         root = debian_root.newest_docker()
-        packages = python_packages.newest_for(python_version(root))
+        python = shipped_python()
     except cache.UnavailableError as error:
         pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
-    with DockerHost(root, packages, tmp_path_factory.mktemp("lives")) as host:
+    with DockerHost(root, python, tmp_path_factory.mktemp("lives")) as host:
         host("weave", "launch")
         yield host
 

@@ -1,4 +1,4 @@
-"""Tests the Docker proxy and plugin on two hosts with Debian sid's Docker, Python, nftables and libraries."""
+"""Tests the Docker proxy and plugin on two hosts with Debian sid's Docker, nftables and C library."""
 
 import json
 import os
@@ -7,14 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.compatibility import python_packages
-from tests.docker.versions.newest_docker import ADDRESSES, create_linked_namespaces, python_version
+from tests.docker.versions.newest_docker import ADDRESSES, create_linked_namespaces
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support import debian_root
 from tests.support.busybox import IMAGE, busybox_image
 from tests.support.docker_host import PROXY, eventually
 from tests.support.download_cache import UnavailableError
-from tests.support.root_host import PRODUCT, RootHost
+from tests.support.root_host import RootHost, shipped_python
 
 NAME = f"wnr{os.getpid()}"
 Hosts = tuple[RootHost, RootHost]
@@ -25,7 +24,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     """Two hosts that are connected by a veth pair, each with a Docker daemon, an image and an agent."""
     try:
         root = debian_root.newest_docker()
-        packages = python_packages.newest_for(python_version(root))
+        python = shipped_python()
     except UnavailableError as error:
         pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
     names = (f"{NAME}a", f"{NAME}b")
@@ -33,7 +32,7 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
     try:
         create_linked_namespaces(*names)
         for name in names:
-            machines.append(RootHost(name, root, packages, tmp_path_factory.mktemp(name)))
+            machines.append(RootHost(name, root, python, tmp_path_factory.mktemp(name)))
             machines[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
         for host, other in zip(machines, reversed(ADDRESSES), strict=True):
             eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
@@ -100,13 +99,6 @@ def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None
     for host in hosts:
         findings = json.loads(host.try_run("weave", "doctor", "--json").stdout)
         assert {item["verdict"] for item in findings if item["what"] == "firewall"} == {"ok"}, findings
-
-
-@pytest.mark.nightly("other versions of the Python libraries")
-def test_library_dependent_tests_pass_with_the_newest_python_and_libraries(hosts: Hosts) -> None:
-    args = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
-    result = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *args, timeout_s=900)
-    assert result.returncode == 0, result.stdout[-8000:]
 
 
 def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Hosts) -> None:
