@@ -3,12 +3,15 @@
 import hashlib
 import io
 import json
+import re
 import subprocess
 import tarfile
 import zipfile
 from collections.abc import Iterator
+from importlib.util import cache_from_source
 from pathlib import Path
 
+import interpreter_lock
 import pytest
 from architectures import AMD64, ARCHITECTURES, ARM64, Architecture
 from release import DIRECTORY
@@ -58,6 +61,25 @@ def test_each_file_has_the_binaries_of_its_architecture_and_no_others(pattern: s
     assert [name for name, machine in machines.items() if machine not in allowed] == []
     own = {f"{name}-{architecture.machine}" for name in ("weave-net", "wait", "no-wait", "ordinary_frames")}
     assert own <= {Path(name).name for name in machines}
+
+
+@each_architecture
+def test_the_package_needs_no_newer_c_library_than_it_declares(architecture: Architecture) -> None:
+    package = released(PER_ARCHITECTURE[2], architecture)
+    programs = (data for _, data in contents(package) if data.startswith(b"\x7fELF"))
+    newest = max(int(minor) for data in programs for minor in re.findall(rb"\0GLIBC_2\.(\d+)", data))
+    depends = subprocess.check_output(("dpkg-deb", "--field", package, "Depends"), text=True)
+    assert f"libc6 (>= 2.{newest})" in depends
+
+
+@each_architecture
+@pytest.mark.parametrize("pattern", PER_ARCHITECTURE[:3])
+def test_the_pinned_python_is_shipped_with_licences_and_bytecode(pattern: str, architecture: Architecture) -> None:
+    files = {Path(name) for name, _ in contents(released(pattern, architecture))}
+    directories = {file.parent.name for file in files}
+    assert {Path(pin.path).stem for pin in interpreter_lock.read(architecture.machine)} <= directories
+    sources = (file for file in files if file.suffix == ".py")
+    assert [file for file in sources if Path(cache_from_source(file)) not in files] == []
 
 
 @each_architecture
