@@ -4,7 +4,6 @@ This file has a cluster of its own. Its tests run in file order.
 """
 
 import json
-import os
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -29,16 +28,14 @@ OLD = "0.17.0"
 
 @pytest.fixture(scope="module")
 def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Return a checkout of the previous release, with its image. That is built only on Debian's Python."""
+    """Return a checkout of the previous release, with its image."""
     directory = tmp_path_factory.mktemp("previous")
     subprocess.run(("tar", "-xC", directory), input=released_archive(PREVIOUS, "."), check=True)
     agent_image()
     (directory / "build").mkdir()
     for cache in ("apt", "wheels"):
         (directory / "build" / cache).symlink_to(ROOT / "build" / cache)
-    (packages,) = Path(sys.prefix).glob("lib/*/site-packages")
-    environment = {**os.environ, "PYTHONPATH": str(packages)}
-    subprocess.run(("/usr/bin/python3", "-S", "packaging/image.py"), cwd=directory, env=environment, check=True)
+    subprocess.run((sys.executable, "packaging/image.py"), cwd=directory, check=True)
     return directory
 
 
