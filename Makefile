@@ -16,7 +16,7 @@ RESULTS := build/test-results
 BY_FILE := --dist=loadfile --no-loadscope-reorder
 KUBERNETES := $(PY) -m tests.kubernetes.programs
 COMPUTE := tests/arch tests/laws tests/sim tests/unit
-SETUP_FILES := setup.sh pyproject.toml constraints.txt
+SETUP_FILES := setup.sh pyproject.toml constraints.txt packaging/interpreter.lock
 # $(READY)-LEVEL records that setup.sh has installed that level. Without root the Debian packages are not installed, so
 # each user has their own records. Every level includes the simulator's, which any user can then run.
 READY := $(VENV)/.ready-$(shell id -u)
@@ -147,8 +147,8 @@ test-passwords: setup
 	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/agents/test_password_rollout.py
 
 # Pin the newest versions of the Python packages that pyproject.toml allows.
-constraints:
-	rm -rf build/constraints && python$$(cat .python-version) -m venv build/constraints
+constraints: $(READY_SIM)
+	rm -rf build/constraints && $(PY) -m venv build/constraints
 	build/constraints/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools -e '.[dev]'
 	echo '# The Python packages for development, tests and releases. `make constraints` updates this file.' >constraints.txt
 	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
@@ -158,25 +158,24 @@ constraints:
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
 # Where root may not create namespaces, as in an ordinary container, the hosts run in User-Mode Linux.
 demo:
-	@demo/requirements.sh $@ $(VENV)
+	@demo/requirements.sh $@
 	@if $(PROBE) >/dev/null; then level=runtime module=checks; else level=guest module=in_guest; fi; \
 		$(MAKE) --no-print-directory --silent $(READY)-$$level && exec $(PY) -m demo.$$module
 
-# A partition and its healing in the simulator, with a timeline in build/. Needs only Python.
+# A partition and its healing in the simulator, with a timeline in build/. Needs no root.
 demo-sim:
-	@demo/requirements.sh $@ $(VENV)
 	@$(MAKE) --no-print-directory --silent $(READY_SIM)
 	@$(PY) -m demo.simulation
 
 # The same hosts, left running to try things on.
 play:
-	@demo/requirements.sh $@ $(VENV)
+	@demo/requirements.sh $@
 	@$(MAKE) --no-print-directory --silent $(READY)-runtime
 	@$(PY) -m demo.play
 
 # Two Compose projects on three hosts with Docker, through a partition and a power cut. Needs root.
 demo-compose:
-	@demo/requirements.sh $@ $(VENV)
+	@demo/requirements.sh $@
 	@$(MAKE) --no-print-directory --silent $(READY)-docker
 	@$(PY) -m demo.compose
 
@@ -206,7 +205,7 @@ docs: setup
 image: setup
 	$(PY) packaging/image.py
 
-# A package for Debian 12 and later and for Ubuntu 24.04 and later: build/weavenet_VERSION_ARCHITECTURE.deb.
+# A package for Debian 12 and later and for Ubuntu 22.04 and later: build/weavenet_VERSION_ARCHITECTURE.deb.
 deb: setup
 	$(PY) packaging/debian_package.py
 

@@ -1,5 +1,6 @@
 #!/bin/sh
 # Install the Debian packages and the virtual environment that the make targets need. Idempotent.
+# If PATH has no Python of the version in .python-version, fetch the one that the packages ship, into that environment.
 #
 # Usage: ./setup.sh VENV_DIRECTORY [LEVEL]
 #   sim        only the simulator's two Python libraries, for `make demo-sim`
@@ -18,6 +19,14 @@ set -euf
 levels="sim|runtime|guest|docker|quick|build|test|release|machines"
 venv=${1:?usage: ./setup.sh VENV_DIRECTORY [$levels]}
 level=${2:-build}
+version=$(cat .python-version)
+interpreter=$venv/interpreter
+lock=packaging/interpreter.lock
+
+fail() {
+    echo "setup: $*" >&2
+    exit 1
+}
 
 # step TEXT COMMAND...: run a quiet command, printing a dot every second.
 step() {
@@ -52,6 +61,38 @@ is_installed() {
     [ "$(dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null)" = installed ]
 }
 
+# Print a Python that can run packaging/fetch_interpreter.py.
+system_python() {
+    for candidate in /usr/bin/python3 python3; do
+        "$candidate" -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && echo "$candidate" && return
+    done
+    return 1
+}
+
+# make_fetcher DIRECTORY: create a virtual environment of the system's Python, with the library that the download needs.
+make_fetcher() {
+    "$system" -m venv --clear --without-pip "$1" || return
+    if "$system" -c 'import ensurepip' 2>/dev/null; then
+        "$1/bin/python" -m ensurepip || return
+    else
+        # Debian has pip in a separate package, which any user can unpack.
+        (cd "$1" && set +f && apt-get download -qq python3-pip-whl && dpkg-deb --extract ./*.deb . &&
+            bin/python -m zipfile --extract usr/share/python-wheels/pip-*.whl lib/python3*/site-packages) ||
+            fail "$system has no pip; as root, run 'apt-get update && apt-get install python3-venv'"
+    fi
+    "$1/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile -c constraints.txt py-rattler
+}
+
+# Replace $interpreter only once the new one is complete. Its copy of the lock tells later runs that it is current.
+fetch_interpreter() {
+    rm -rf "$interpreter.new"
+    make_fetcher "$venv/fetcher" &&
+        "$venv/fetcher/bin/python" -B packaging/fetch_interpreter.py --prefix="$(realpath "$interpreter")" "$interpreter.new" &&
+        cp $lock "$interpreter.new" &&
+        rm -rf "$interpreter" "$venv/fetcher" &&
+        mv "$interpreter.new" "$interpreter"
+}
+
 # Each entry is PROGRAM:PACKAGE or PATH:PACKAGE.
 agent="ip:iproute2 ping:iputils-ping nft:nftables"
 build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
@@ -84,8 +125,21 @@ machines) wanted="$agent $build $release $machines" ;;
 esac
 
 if [ -e "$venv" ] && [ ! -w "$venv" ]; then
-    echo "setup: $venv belongs to another user; repeat the command with sudo, or run 'sudo chown -R $(id -un) .'" >&2
-    exit 1
+    fail "$venv belongs to another user; repeat the command with sudo, or run 'sudo chown -R $(id -un) .'"
+fi
+
+# Choose the Python. The real path works for every user, while a version manager's link may lead through a private home.
+must_fetch=false
+if [ -e "$venv/pyvenv.cfg" ]; then
+    existing=$("$venv/bin/python" --version 2>/dev/null) || existing="a Python that no longer runs"
+    case $existing in
+    "Python $version."*) ;;
+    *) fail "weavenet needs Python $version, but $venv has $existing; run 'rm -r $venv', and repeat the command" ;;
+    esac
+    [ ! -d "$interpreter" ] || cmp -s $lock "$interpreter/interpreter.lock" || must_fetch=true
+elif ! python=$("python$version" -c 'import ensurepip, os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null); then
+    python=$interpreter/bin/python$version
+    must_fetch=true
 fi
 
 missing=
@@ -101,15 +155,18 @@ for entry in $wanted; do
     *) command -v "$need" >/dev/null || [ -x "/usr/sbin/$need" ] ;;
     esac || missing="$missing ${entry##*:}"
 done
-# Prefer the version in .python-version. Without it, use the distribution's Python, on which the packages run.
-# The real path works for every user, while a version manager's link may lead through a private home directory.
-if ! python=$("python$(cat .python-version)" -c 'import os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null); then
-    python=/usr/bin/python3
-    $python -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || python=python3
-    # Only root can install its venv module.
-    [ "$(id -u)" = 0 ] || $python -c 'import ensurepip' 2>/dev/null || python=python3
+if $must_fetch; then
+    case "$(uname -sm) $(getconf GNU_LIBC_VERSION 2>/dev/null)" in
+    "Linux x86_64 glibc"* | "Linux aarch64 glibc"*) ;;
+    *) fail "python$version is not in PATH, and can be fetched only for Linux with glibc on x86-64 or arm64; install it" ;;
+    esac
+    if ! system=$(system_python); then
+        [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! is_installed python3 ||
+            fail "python$version is not in PATH, and fetching it needs Python 3.11 or later as python3; install either"
+        system=/usr/bin/python3
+    fi
+    [ "$(id -u)" != 0 ] || "$system" -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
 fi
-[ -x "$venv/bin/python" ] || $python -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
 
 if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
@@ -123,11 +180,13 @@ if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; the
     step "installing$missing" apt_get install -y -qq --no-remove --no-install-recommends $missing
 elif [ -n "$missing" ]; then
     echo "setup: some Debian packages are missing; to install them, run as root: apt-get install$missing" >&2
-    case $missing in *python3-venv*) exit 1 ;; esac
     echo "setup: continuing without them" >&2
 fi
 
-[ -x "$venv/bin/python" ] || step "creating $venv" $python -m venv "$venv"
+if $must_fetch; then
+    step "fetching Python $version from conda-forge into $interpreter" fetch_interpreter
+fi
+[ -e "$venv/pyvenv.cfg" ] || step "creating $venv" "$python" -m venv "$venv"
 # shellcheck disable=SC2086  # one word per requirement
 step "installing Python packages, which takes up to a minute" \
     "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -c constraints.txt $requirements

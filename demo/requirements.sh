@@ -1,9 +1,9 @@
 #!/bin/sh
 # Refuse a system on which the demo cannot run, before minutes are spent on installing it.
 #
-# Usage: demo/requirements.sh MAKE_TARGET VENV_DIRECTORY
-target=$1 venv=$2
-simulator="'make demo-sim' shows a partition in the simulator, and needs only Python"
+# Usage: demo/requirements.sh MAKE_TARGET
+target=$1
+simulator="'make demo-sim' shows a partition in the simulator, and needs no privileges"
 
 refuse() {
     echo "make $target: $1" >&2
@@ -22,17 +22,6 @@ why_no_guest() {
     fi
 }
 
-# Without any Python, setup.sh installs the distribution's.
-old=
-for python in "$venv/bin/python" /usr/bin/python3 python3; do
-    command -v "$python" >/dev/null || continue
-    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' && old= && break
-    old=$("$python" --version 2>&1)
-    [ "$python" != "$venv/bin/python" ] || refuse "it needs Python 3.11 or later, and $venv has $old; remove $venv"
-done
-[ -z "$old" ] || refuse "it needs Python 3.11 or later, and this system has $old; install a newer one as python3 in PATH"
-
-[ "$target" != demo-sim ] || exit 0
 reason=$("$(dirname "$0")/../tests/support/privileges.sh") && exit 0
 
 problem="it creates network namespaces, but $reason"

@@ -1,4 +1,4 @@
-"""`setup.sh` waits while another apt process holds a lock. The real apt-get runs, on a private and empty state."""
+"""`setup.sh` chooses a Python, and waits for apt's locks. The real apt-get runs, on a private and empty state."""
 
 import fcntl
 import os
@@ -13,6 +13,52 @@ from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(shutil.which("apt-get") is None, reason="apt is not installed")
 SETUP = Path(__file__).parents[2] / "setup.sh"
+VERSION = SETUP.with_name(".python-version").read_text().strip()
+RECORDING_PYTHON = f"""
+case $* in
+--version) echo Python {VERSION}.0 ;;
+*realpath*) echo $0 ;;
+"-m venv "*) mkdir -p $3/bin; cp $0 $3/bin/python; echo $0 >$3/pyvenv.cfg ;;
+esac
+"""
+"""Stands in for a Python of our version. Its virtual environments record which program has created them."""
+
+
+def write_program(file: Path, script: str) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(f"#!/bin/sh\n{script}\n")
+    file.chmod(0o755)
+
+
+def set_up(directory: Path) -> subprocess.CompletedProcess[str]:
+    """Run the script for the environment `directory`/venv, with `directory`/bin first in PATH."""
+    command = (SETUP, directory / "venv", "sim")
+    env = {"PATH": f"{directory}/bin:/usr/bin:/bin"}
+    return subprocess.run(command, cwd=SETUP.parent, env=env, capture_output=True, text=True)
+
+
+def test_our_version_in_path_is_used(tmp_path: Path) -> None:
+    write_program(python := tmp_path / f"bin/python{VERSION}", RECORDING_PYTHON)
+    result = set_up(tmp_path)
+    assert (result.returncode, "fetching" in result.stdout) == (0, False), result.stderr
+    assert (tmp_path / "venv/pyvenv.cfg").read_text() == f"{python}\n"
+
+
+@pytest.mark.parametrize(("script", "name"), [("echo Python 3.11.2", "Python 3.11.2"), ("false", "no longer runs")])
+def test_an_environment_of_another_python_is_refused(tmp_path: Path, script: str, name: str) -> None:
+    write_program(tmp_path / "venv/bin/python", script)
+    (tmp_path / "venv/pyvenv.cfg").touch()
+    result = set_up(tmp_path)
+    assert result.returncode == 1
+    assert f"{name}; run 'rm -r {tmp_path}/venv'" in result.stderr
+
+
+def test_a_system_for_which_nothing_can_be_fetched_is_refused(tmp_path: Path) -> None:
+    write_program(tmp_path / f"bin/python{VERSION}", "false")
+    write_program(tmp_path / "bin/uname", "echo Darwin arm64")
+    result = set_up(tmp_path)
+    assert result.returncode == 1
+    assert f"python{VERSION} is not in PATH, and can be fetched only for Linux" in result.stderr
 
 
 def start_apt_get(root: Path, *args: str) -> subprocess.Popen[str]:

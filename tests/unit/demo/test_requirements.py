@@ -19,10 +19,10 @@ CONTAINER = ("setpriv", "--inh-caps=-all", "--bounding-set=-net_admin,-sys_admin
 def check(directory: Path, target: str, *wrapper: str, **programs: str) -> subprocess.CompletedProcess[str]:
     """Run the requirements of a target, with shell scripts in place of some programs."""
     (directory / "bin").mkdir()
-    for name, text in {"python": "true", **programs}.items():
+    for name, text in programs.items():
         (directory / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
         (directory / "bin" / name).chmod(0o755)
-    command = (*wrapper, ROOT / "demo/requirements.sh", target, directory)
+    command = (*wrapper, ROOT / "demo/requirements.sh", target)
     return subprocess.run(command, env={"PATH": f"{directory}/bin:/usr/bin:/bin"}, capture_output=True, text=True)
 
 
@@ -30,7 +30,6 @@ def check(directory: Path, target: str, *wrapper: str, **programs: str) -> subpr
     ("program", "script", "reason"),
     [
         ("uname", "echo Darwin", "Linux virtual machine"),
-        ("python", "echo Python 3.10.12; [ $1 = --version ]", "Python 3.11 or later"),
         ("id", "echo 1000", "'sudo make demo'. 'make demo-sim'"),
     ],
 )
@@ -38,10 +37,6 @@ def test_demo_names_what_is_missing(tmp_path: Path, program: str, script: str, r
     result = check(tmp_path, "demo", **{program: script})
     assert result.returncode == 1
     assert reason in result.stderr
-
-
-def test_simulation_needs_neither_linux_nor_root(tmp_path: Path) -> None:
-    assert check(tmp_path, "demo-sim", uname="echo Darwin", id="echo 1000").returncode == 0
 
 
 @NEEDS_PRIVILEGES
