@@ -9,6 +9,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: soak chaos twin endurance lint coverage
 .PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
 .PHONY: demo demo-sim demo-compose play
+.PHONY: check-interpreter update-interpreter
 .PHONY: setup privileges weave-net-programs constraints kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
 RESULTS := build/test-results
@@ -154,6 +155,13 @@ constraints: $(READY_SIM)
 	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
 	build/constraints/bin/python packaging/update_wheels.py
 	rm -rf build/constraints
+
+# Pin the newest builds of the Python that the packages ship, and of its libraries. The nightly check fails if there are any.
+update-interpreter: setup
+	$(PY) packaging/update_interpreter.py
+
+check-interpreter: setup
+	$(PY) packaging/update_interpreter.py --check
 
 # Join three hosts in a line into one network, check it, and remove it. Needs root.
 # Where root may not create namespaces, as in an ordinary container, the hosts run in User-Mode Linux.

@@ -25,7 +25,8 @@ jobs:
       fail-fast: false
       matrix:
         # The nightly run also tries other versions, the mutants, and fresh seeds in the simulator and on real hosts.
-        target: ${{ fromJSON(inputs.targets || github.event_name == 'schedule' && '["test", "test-system", "test-compatibility", "mutants", "soak", "chaos", "twin"]' || '["test", "test-system"]') }}
+        # It fails if the shipped Python or one of its libraries, such as OpenSSL, has an update.
+        target: ${{ fromJSON(inputs.targets || github.event_name == 'schedule' && '["test", "test-system", "test-compatibility", "mutants", "soak", "chaos", "twin", "check-interpreter"]' || '["test", "test-system"]') }}
     container:
       image: debian:12
       # The tests create namespaces, load eBPF programs and run Docker, whose overlay storage needs real filesystems.
