@@ -11,7 +11,7 @@ from tests.docker.versions.docker_pair import Pair
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.docker.versions.remote_shell import install_remote_shell
 from tests.support.docker_host import eventually
-from tests.support.releases import PREVIOUS
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION
 from tests.support.waiting import eventually_contains
 
 DB = {"db": IDLE | {"volumes": ["data:/data"]}}
@@ -66,13 +66,13 @@ def test_a_project_of_the_previous_release_is_protected_and_moves_between_versio
     a, b = on_both(pair, "older", DB, volumes={"data": {}})
     install_remote_shell(pair)
     install_previous(a.host, PREVIOUS)
-    relaunch(a, OLD_WEAVE, "0.17.0")
+    relaunch(a, OLD_WEAVE, PREVIOUS_VERSION)
     a(f"{OLD_WEAVE} compose-up $A; docker exec older-db-1 sh -c 'echo row >/data/file'")
     await_claims(b, "older", (a, ["older_data"]))
     before = a(RUNS)
     relaunch(a, "weave")
     await_claims(b, "older", (a, ["older_data"]))
-    relaunch(a, OLD_WEAVE, "0.17.0")
+    relaunch(a, OLD_WEAVE, PREVIOUS_VERSION)
     a(f"{OLD_WEAVE} compose-up")
     assert a(RUNS) == before
 

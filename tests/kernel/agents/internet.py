@@ -47,15 +47,15 @@ class Internet:
         name = peer_name(self.lab.file.name, host)
         return "--docker-api=", "--resolv-conf=/dev/null", f"--nickname={host}", f"--name={name}"
 
-    def launch(self, host: str, *args: str, weave: str = "weave") -> str:
+    def launch(self, host: str, *args: str) -> str:
         """Launch an agent, and return its warnings."""
-        result = self.try_to(host, weave, "launch", *self.options(host), *args)
+        result = self.try_to(host, "weave", "launch", *self.options(host), *args)
         assert result.returncode == 0, result.stderr
         return result.stderr
 
-    def attach(self, host: str, weave: str = "weave") -> list[str]:
+    def attach(self, host: str) -> list[str]:
         """Attach the host's container `c`, and return its addresses."""
-        return self.run(host, weave, "attach", self.lab.namespace(host, "c").path).split()
+        return self.run(host, "weave", "attach", self.lab.namespace(host, "c").path).split()
 
     def connections(self, host: str) -> str:
         return self.try_to(host, "weave", "status", "connections").stdout

@@ -6,22 +6,14 @@ import shlex
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.kernel.agents.internet import EVERYWHERE, LAN, NOBODY, PROVIDER, PROVIDER6, WORLD, WORLD6, Internet, internet
 from tests.support.marks import NEEDS_PRIVILEGES
-from tests.support.releases import PREVIOUS, released_weave
 from tests.support.waiting import eventually
 
 pytestmark = NEEDS_PRIVILEGES
 SERVER, SERVER6, FAR = f"{PROVIDER}1", f"{PROVIDER6}1", f"{WORLD}2"
 CONNECT = "import socket, sys; socket.create_connection((sys.argv[1], int(sys.argv[2])), 1.5)"
 SEND = "import socket, sys; socket.socket(type=socket.SOCK_DGRAM).sendto(b'x', (sys.argv[1], int(sys.argv[2])))"
-
-
-@pytest.fixture(scope="module")
-def previous(tmp_path_factory: pytest.TempPathFactory) -> str:
-    return released_weave(PREVIOUS, tmp_path_factory.mktemp("previous"))
 
 
 def alarms(world: Internet, host: str) -> str:
@@ -122,27 +114,31 @@ def test_relaunch_without_the_password_stays_encrypted() -> None:
         assert world.run("A", "weave", "report", "-f", "{{.Router.Encryption}}") == "true"
 
 
-def test_upgrade_waits_for_the_password_and_encryption_cannot_be_turned_off(previous: str, tmp_path: Path) -> None:
+def connect_without_a_password(world: Internet) -> str:
+    """Let S and F trust each other's public address, and return the address of the container on S."""
+    world.launch("S", f"--trusted-subnets={FAR}/32")
+    world.launch("F", f"--trusted-subnets={SERVER}/32", SERVER)
+    (container,), _ = world.attach("S"), world.attach("F")
+    eventually(lambda: world.pings("F.c", container))
+    return container
+
+
+def test_first_password_cuts_no_public_link_and_cannot_be_turned_off(tmp_path: Path) -> None:
     (password := tmp_path / "password").write_text("only-for-this-test\n")
     with internet(S=SERVER, F=FAR, X=f"{WORLD}9") as world:
-        world.launch("S", weave=previous)
-        world.launch("F", SERVER, weave=previous)
-        (container,), _ = world.attach("S", previous), world.attach("F", previous)
-        eventually(lambda: world.pings("F.c", container))
-        for host, other in (("S", f"F ({FAR})"), ("F", f"S ({SERVER})")):
-            for command in (("upgrade",), ("set", "--mtu=1300")):
-                text = world.refusal(host, "weave", *command)
-                assert f"would be cut off from {other}" in text
-                assert "--old-password none" in text
+        container = connect_without_a_password(world)
+        text = world.refusal("S", "weave", "set", "--unset", "trusted-subnets")
+        assert f"would be cut off from F ({FAR})" in text
+        assert "--old-password none" in text
 
         world.run("S", "weave", "set-password", f"--password-file={password}", "--old-password=none")
-        assert "established" in world.connections("F")
+        world.run("S", "weave", "set", "--unset", "trusted-subnets")
+        eventually(lambda: "established" in world.connections("F"))
         world.launch("X", EVERYWHERE, SERVER)
         eventually(lambda: "a password is required" in world.connections("X"))
-        world.run("F", previous, "set-password", f"--password-file={password}", "--old-password=none")
+        world.run("F", "weave", "set-password", f"--password-file={password}", "--old-password=none")
         world.run("S", "weave", "set-password", f"--password-file={password}")
-        world.run("F", previous, "set-password", f"--password-file={password}")
-        world.run("F", "weave", "upgrade")
+        world.run("F", "weave", "set-password", f"--password-file={password}")
         eventually(lambda: "established encrypted" in world.connections("F") and world.pings("F.c", container))
 
         for host in "SF":
@@ -151,17 +147,14 @@ def test_upgrade_waits_for_the_password_and_encryption_cannot_be_turned_off(prev
         eventually(lambda: world.pings("F.c", container))
 
 
-def test_host_that_nothing_could_refuse_fails_closed_and_its_step_works(previous: str) -> None:
+def test_host_that_nothing_could_refuse_fails_closed_and_its_step_works() -> None:
     with internet(S=SERVER, F=FAR) as world:
-        world.launch("S", weave=previous)
-        world.launch("F", SERVER, weave=previous)
-        (container,), _ = world.attach("S", previous), world.attach("F", previous)
-        eventually(lambda: world.pings("F.c", container))
-        world.run("S", previous, "stop")
-        world.run("S", "weave", "launch", "--resume")
+        container = connect_without_a_password(world)
+        world.run("S", "weave", "stop")
+        world.launch("S")
         eventually(lambda: "their addresses are public: F; to encrypt the network" in alarms(world, "S"))
         eventually(lambda: not world.pings("F.c", container))
-        eventually(lambda: "weave set-password" in world.connections("F"))
+        eventually(lambda: "weave set-password" in world.try_to("F", "weave", "doctor").stdout)
 
         for old in (("--old-password=none",), ()):
             for host in "SF":

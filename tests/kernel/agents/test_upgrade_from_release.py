@@ -176,7 +176,7 @@ def test_non_ip_frames_keep_reaching_their_own_subnet_through_an_upgrade_and_bac
         eventually_equal(receivers, {member})
     for host in "BA":
         downgrade(lab, host, old_weave, tmp_path)
-        eventually(lambda: member in receivers())
+        eventually_equal(receivers, {member})
 
 
 def test_small_hosts_with_a_policy_keep_their_connections_through_an_upgrade_and_back(
