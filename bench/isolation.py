@@ -1,4 +1,4 @@
-"""Measures what the isolation of containers costs, beside the previous release in the same run.
+"""Measures what the isolation of containers costs, beside a release without it in the same run.
 
     python -m bench.isolation [--baseline PATH_OF_ANOTHER_WEAVE]    # as root
 
@@ -33,9 +33,11 @@ from bench.named_networks import NAMED, PARALLEL_REQUESTS, linked_hosts, start_c
 from bench.networks import Network
 from bench.peers import IMAGE
 from bench.size import sized
-from tests.support.releases import PREVIOUS, released_weave
+from tests.support.releases import released_weave
 from tests.support.waiting import eventually
 
+WITHOUT_ISOLATION = "f90b59e2"
+"""The commit of 0.17.0. Its hosts never connect to those of this release."""
 CONTAINER_COUNTS = sized((3, 300), smallest=(3, 4))
 STREAMS, RUNS = sized((40, 12), smallest=(1, 1))
 STREAM_SECONDS = "0.3"
@@ -117,13 +119,13 @@ class Deployment:
 def main() -> int:
     """Run the benchmark and print the results. Return the exit status."""
     parser = argparse.ArgumentParser(description="Benchmark the cost of isolation.")
-    parser.add_argument("--baseline", help="the `weave` command to compare with; by default the previous release's")
+    parser.add_argument("--baseline", help="the `weave` command to compare with; by default that of 0.17.0")
     args = parser.parse_args()
     if os.geteuid():
         print("bench: network namespaces need root", file=sys.stderr)
         return 1
     with tempfile.TemporaryDirectory() as directory:
-        baseline = args.baseline or released_weave(PREVIOUS, Path(directory))
+        baseline = args.baseline or released_weave(WITHOUT_ISOLATION, Path(directory))
         with linked_hosts() as our_hosts, linked_hosts(baseline) as other_hosts:
             ours, other = Deployment(WEAVE, *our_hosts), Deployment(baseline, *other_hosts)
             for count in CONTAINER_COUNTS:
