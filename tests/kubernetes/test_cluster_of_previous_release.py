@@ -5,25 +5,27 @@ This file has a cluster of its own. Its tests run in file order.
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from core.version import VERSION
-from tests.docker.image_world import ROOT, agent_image
+from tests.docker.image_world import agent_image
 from tests.kernel.packets_each_ms import Pings
 from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
 from tests.kubernetes.cluster_world import HEAD, NODES, PODS, address_of
 from tests.kubernetes.pods import Pod, http_get, pod, ready_pods
 from tests.kubernetes.releases import Programs
 from tests.support.namespace_machine import eventually
-from tests.support.releases import PREVIOUS, released_archive
+from tests.support.released_builds import released_environment
+from tests.support.releases import PREVIOUS, PREVIOUS_VERSION, released_archive
 
 pytestmark = pytest.mark.nightly("needs a second Kubernetes cluster")
 ONE, TWO, THREE = NODES
-OLD = "0.17.0"
+OLD = PREVIOUS_VERSION
+PEERS_OF_WEAVE_NET = "kube-peers.weave.works/peers={}"
+"""This annotation marks a cluster that has run without a password, so that its agents generate none."""
 
 
 @pytest.fixture(scope="module")
@@ -31,11 +33,8 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a checkout of the previous release, with its image."""
     directory = tmp_path_factory.mktemp("previous")
     subprocess.run(("tar", "-xC", directory), input=released_archive(PREVIOUS, "."), check=True)
-    agent_image()
-    (directory / "build").mkdir()
-    for cache in ("apt", "wheels"):
-        (directory / "build" / cache).symlink_to(ROOT / "build" / cache)
-    subprocess.run((sys.executable, "packaging/image.py"), cwd=directory, check=True)
+    python = released_environment(PREVIOUS).programs / "python"
+    subprocess.run((python, "packaging/image.py"), cwd=directory, check=True)
     return directory
 
 
@@ -43,6 +42,8 @@ def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def cluster(binaries: Programs, previous: Path) -> Iterator[NetworkedCluster]:
     cluster = NetworkedCluster(binaries, (agent_image(), previous / f"build/weave-{OLD}.tar"), {})
     try:
+        cluster.kubectl("create", "configmap", "weave-net", *SYSTEM)
+        cluster.kubectl("annotate", "configmap", "weave-net", PEERS_OF_WEAVE_NET, *SYSTEM)
         manifest = (previous / "packaging/kubernetes/weavenet.yaml").read_text()
         cluster.kubectl("apply", "-f", "-", text=manifest.replace(f"value: {PODS}", f"value: {cluster.pods}"))
         eventually(cluster.are_agents_ready, "the agents are ready")
