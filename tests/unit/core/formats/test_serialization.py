@@ -87,7 +87,7 @@ def test_config_fields_named_like_secrets_are_marked_secret() -> None:
     secret_like = [
         item
         for item in fields(Config)
-        if any(word in item.name for word in ("password", "secret", "key")) and str(item.type) != "bool"
+        if any(word in item.name for word in ("password", "secret", "key")) and item.type is not bool
     ]
     assert all(item.metadata.get(SECRET) for item in secret_like)
 
