@@ -34,12 +34,12 @@ MEMORY_TARGET_MIB, WRITTEN_TARGET_KB = 140, 100
 def small_host_figures() -> dict[str, float]:
     """Measure the host, and print the parts of its memory."""
     with tempfile.TemporaryDirectory(dir="/var/tmp") as disk, docker_host() as busy, docker_host() as measured:
-        _run(measured, "sh", "-ec", f"mkdir -m 700 /var/lib/weave; mount --bind {disk} /var/lib/weave")
-        _connect(busy, measured)
+        run_on(measured, "sh", "-ec", f"mkdir -m 700 /var/lib/weave; mount --bind {disk} /var/lib/weave")
+        connect(busy, measured, WEAVE)
         for host in (busy, measured):
             host.docker("POST", f"{host.create(f'resident{host.pid}', 'sleep', '100000')}/start")
         time.sleep(QUIET_S)
-        processes = _weave_processes(measured)
+        processes = weave_processes(measured)
         written = _written_by_containers(busy, tuple(processes))
         memory = {f"{name} ({pid})": distinct_mib((pid,)) for pid, name in processes.items()}
         resident = distinct_mib(processes)
@@ -59,13 +59,14 @@ def small_host_lines(figures: dict[str, float]) -> list[str]:
     ]
 
 
-def _connect(first: Host, second: Host) -> None:
+def connect(first: Host, second: Host, weave: str) -> None:
+    """Join two hosts into an encrypted network with the command `weave`."""
     sh("ip", *f"link add up0 netns {first.pid} type veth peer name up0 netns {second.pid}".split())
     for number, host in enumerate((first, second), 1):
-        _run(host, "sh", "-ec", f"hostname host{number}; ip addr add {UNDER}.{number}/24 dev up0; ip link set up0 up")
-    _run(first, WEAVE, "launch", "--secure", "--name", "02:00:00:00:00:01")
-    token = _run(first, WEAVE, "token", f"{UNDER}.1").split()[-1]
-    _run(second, WEAVE, "launch", "--name", "02:00:00:00:00:02", "--join", token)
+        run_on(host, "sh", "-ec", f"hostname host{number}; ip addr add {UNDER}.{number}/24 dev up0; ip link set up0 up")
+    run_on(first, weave, "launch", "--secure", "--name", "02:00:00:00:00:01")
+    token = run_on(first, weave, "token", f"{UNDER}.1").split()[-1]
+    run_on(second, weave, "launch", "--name", "02:00:00:00:00:02", "--join", token)
 
 
 def _written_by_containers(busy: Host, pids: tuple[int, ...]) -> dict[str, float]:
@@ -90,7 +91,7 @@ def _io_counters(pids: tuple[int, ...]) -> Counter[str]:
     return total
 
 
-def _weave_processes(host: Host) -> dict[int, str]:
+def weave_processes(host: Host) -> dict[int, str]:
     """Return the Python module of each of weavenet's processes on a host, by PID."""
     namespace, processes = os.readlink(f"/proc/{host.pid}/ns/pid"), {}
     for directory in Path("/proc").glob("[0-9]*"):
@@ -119,7 +120,8 @@ def _maps_mib(pids: tuple[int, ...]) -> dict[str, float]:
     return sizes
 
 
-def _run(host: Host, *args: str) -> str:
+def run_on(host: Host, *args: str) -> str:
+    """Run a command that must succeed, and return its output."""
     result = host.run(*args)
     if result.returncode:
         raise RuntimeError(f"{args[0]} {args[1]}: {result.stderr.decode().strip()}")
