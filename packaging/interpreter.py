@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import interpreter_lock
@@ -23,8 +24,16 @@ UNWANTED = (
     *("config-*", "curses", "ensurepip", "idlelib", "pydoc_data", "site-packages/*", "test", "tkinter", "turtle*"),
     *("venv", "**/__pycache__", "*.orig"),
     *(f"lib-dynload/{name}.*" for name in ("_curses*", "*test*", "_tkinter", "_uuid", "readline", "xx*")),
+    *(f"lib-dynload/{name}.*" for name in ("_bz2", "_lzma", "_zstd")),
 )
-"""The parts of the standard library that are for development, or need libraries that the lock leaves out."""
+"""The parts of the standard library that are for development, or need libraries that are not shipped."""
+ONLY_FOR_DEVELOPMENT = ("bzip2", "liblzma", "zstd")
+"""The packages of the lock that are not shipped. The agent would load them with `shutil`, and never use them."""
+
+
+def shipped_pins(machine: str) -> list[interpreter_lock.Pin]:
+    """Return the packages of which `unpack` adds files."""
+    return [pin for pin in interpreter_lock.read(machine) if pin.name not in ONLY_FOR_DEVELOPMENT]
 
 
 def unpack(target: Path, prefix: str, architecture: Architecture) -> None:
@@ -35,6 +44,9 @@ def unpack(target: Path, prefix: str, architecture: Architecture) -> None:
         subprocess.run((sys.executable, FETCHER, *options, source), check=True)
         for pattern in UNWANTED:
             remove(source / LIBRARY, pattern)
+        for name in ONLY_FOR_DEVELOPMENT:
+            remove(source / "share/licenses", f"{name}-*")
+        _compile_standard_library(source / LIBRARY, target=source, prefix=prefix)
         for name in (LIBRARY, "share/licenses", "ssl"):
             shutil.copytree(source / name, target / name, symlinks=True)
         (target / "bin").mkdir(exist_ok=True)
@@ -45,11 +57,12 @@ def unpack(target: Path, prefix: str, architecture: Architecture) -> None:
     subprocess.run(("llvm-strip", "--strip-unneeded", *programs, *libraries), check=True)
 
 
-def compile_modules(*paths: Path, target: Path, prefix: str) -> None:
+def compile_modules(*paths: Path, target: Path, prefix: str, options: Sequence[str] = ()) -> None:
     """Add reproducible bytecode, which suits all architectures, to `paths` in a `target` as for `unpack`."""
-    # Use a fresh process, because the bytecode depends on which strings the compiler has interned before.
-    options = ("-qf", "--invalidation-mode=unchecked-hash", "-s", target, "-p", prefix)
-    subprocess.run((sys.executable, "-I", "-S", "-m", "compileall", *options, *paths), check=True)
+    # Use a fresh process, because the bytecode depends on which strings the compiler has interned before. Without the
+    # columns of each instruction, a host takes 1 MiB less; tracebacks keep their lines.
+    compileall = (sys.executable, "-I", "-S", "-X", "no_debug_ranges", "-m", "compileall", "-qf", *options)
+    subprocess.run((*compileall, "--invalidation-mode=unchecked-hash", "-s", target, "-p", prefix, *paths), check=True)
 
 
 def remove(directory: Path, pattern: str) -> None:
@@ -59,6 +72,15 @@ def remove(directory: Path, pattern: str) -> None:
             shutil.rmtree(path)
         else:
             path.unlink()
+
+
+def _compile_standard_library(library: Path, *, target: Path, prefix: str) -> None:
+    """Replace the source with bytecode that has no docstrings, as in CPython's embeddable package for Windows.
+
+    That saves a host's five processes 3 MiB of memory, and 13 MiB of disk space.
+    """
+    compile_modules(library, target=target, prefix=prefix, options=("-b", "-o", "2"))
+    remove(library, "**/*.py")
 
 
 def _linked_libraries(programs: list[Path], directory: Path) -> list[Path]:

@@ -112,7 +112,7 @@ def add_python(target: Path, prefix: str, architecture: Architecture) -> None:
     for wheel in wheels.download(python_versions(), architecture, WHEELS):
         wheels.unpack(wheel, site)
     subprocess.run(("llvm-strip", "--strip-unneeded", *site.rglob("*.so")), check=True)
-    interpreter.compile_modules(target / interpreter.LIBRARY, target=target, prefix=prefix)
+    interpreter.compile_modules(site, target=target, prefix=prefix)
 
 
 def make_application(tree: Path, architecture: Architecture) -> None:

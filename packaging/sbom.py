@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from email.parser import HeaderParser
 from urllib.parse import quote
 
+import interpreter
 import interpreter_lock
 import rootfs
 from architectures import Architecture
@@ -72,7 +73,7 @@ def document(version: str, machine: str, debian: Sequence[DebianPackage], python
     system = {"bom-ref": "debian", "type": "operating-system", "name": "debian", "version": DEBIAN_RELEASE}
     debs = [_debian_component(package) for package in debian]
     wheels = [_python_component(name, number) for name, number in python.items()]
-    conda = [_conda_component(pin) for pin in interpreter_lock.read(machine)]
+    conda = [_conda_component(pin) for pin in interpreter.shipped_pins(machine)]
     content = {
         "metadata": {
             "component": {"bom-ref": "weavenet", "type": "application", "name": "weavenet", "version": version},

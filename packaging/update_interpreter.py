@@ -17,7 +17,7 @@ from interpreter_lock import CHANNEL, SUBDIRS, Pin
 
 PYTHON = f"python {interpreter.VERSION}.* *_cp{interpreter.VERSION.replace('.', '')}"
 """The build string excludes the free-threaded and debug builds."""
-SHIPPED = ("python", "bzip2", "libexpat", "libffi", "liblzma", "libmpdec", "libzlib", "openssl", "zstd")
+PACKAGES = ("python", "bzip2", "libexpat", "libffi", "liblzma", "libmpdec", "libzlib", "openssl", "zstd")
 """SQLite is the distribution's, because conda-forge's needs ICU on arm64. Debian 12's OpenSSL is too old."""
 OLDEST_SYSTEM = {"__glibc": "2.28", "__linux": "5.10", "__unix": "0"}
 
@@ -58,7 +58,7 @@ async def _newest(machine: str) -> list[Pin]:
             virtual_packages=system,
         )
     pins = (Pin(machine, it.name.normalized, str(it.version), str(it.build), it.sha256.hex()) for it in records)
-    return sorted(pin for pin in pins if pin.name in SHIPPED)
+    return sorted(pin for pin in pins if pin.name in PACKAGES)
 
 
 def _describe(pin: Pin) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from importlib.util import cache_from_source
 from pathlib import Path
 
-import interpreter_lock
+import interpreter
 import pytest
 from architectures import AMD64, ARCHITECTURES, ARM64, Architecture
 from release import DIRECTORY
@@ -77,7 +77,7 @@ def test_the_package_needs_no_newer_c_library_than_it_declares(architecture: Arc
 def test_the_pinned_python_is_shipped_with_licences_and_bytecode(pattern: str, architecture: Architecture) -> None:
     files = {Path(name) for name, _ in contents(released(pattern, architecture))}
     directories = {file.parent.name for file in files}
-    assert {Path(pin.path).stem for pin in interpreter_lock.read(architecture.machine)} <= directories
+    assert {Path(pin.path).stem for pin in interpreter.shipped_pins(architecture.machine)} <= directories
     sources = (file for file in files if file.suffix == ".py")
     assert [file for file in sources if Path(cache_from_source(file)) not in files] == []
 

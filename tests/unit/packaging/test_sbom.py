@@ -3,7 +3,7 @@
 import json
 import uuid
 
-import interpreter_lock
+import interpreter
 import pytest
 import sbom
 
@@ -35,7 +35,7 @@ def test_debian_component_names_its_source_package(record: str, upstream: str, s
 
 def test_the_interpreter_and_its_libraries_are_listed_with_their_checksums() -> None:
     components = {item["name"]: item for item in json.loads(document())["components"]}
-    for pin in interpreter_lock.read("x86_64"):
+    for pin in interpreter.shipped_pins("x86_64"):
         assert components[pin.name]["purl"].startswith(f"pkg:conda/{pin.name}@{pin.version}?")
         assert components[pin.name]["hashes"] == [{"alg": "SHA-256", "content": pin.sha256}]
     assert components["openssl"]["cpe"].startswith("cpe:2.3:a:openssl:openssl:3.")
