@@ -4,11 +4,13 @@ The `weave` CLI executes this program for the subcommands below. By then it has 
 that does not need the agent's code, and removed the password from the command line.
 """
 
+import ctypes
 import faulthandler
 import gc
 import pkgutil
 import sys
 
+from adapters.agent.wiring import libraries
 from adapters.shared.command_line import Failure, print_stderr, run_program
 
 VERBS = {
@@ -27,6 +29,8 @@ VERBS = {
 COLLECT_AFTER = 10_000
 """The garbage collector's generation 0 threshold. With Python's default of 700, it would scan the modules that are
 being imported over and over, and later the facts of a large network: a million objects without cycles."""
+M_ARENA_MAX = -8
+"""Source: mallopt(3)."""
 
 
 def main(args: list[str]) -> int:
@@ -39,11 +43,21 @@ def main(args: list[str]) -> int:
     return status
 
 
+def _use_one_heap() -> None:
+    """glibc gives each thread a heap, to avoid contention. Under Python's global lock, that only wastes memory."""
+    libc = ctypes.CDLL(None)
+    # musl has only one heap, and lacks this function.
+    if hasattr(libc, "mallopt"):
+        libc.mallopt(M_ARENA_MAX, 1)
+
+
 if __name__ == "__main__":
     if sys.stderr is not None:
         # Log a fatal signal such as SIGBUS or SIGSEGV, with the stack of each thread.
         faulthandler.enable()
     gc.set_threshold(COLLECT_AFTER)
+    _use_one_heap()
+    libraries.omit_unused_parts()
     exit_status = run_program(lambda: main(sys.argv[1:]))
     # Otherwise Python collects all objects before it exits, while the next agent is waiting.
     gc.freeze()

@@ -17,8 +17,8 @@ from adapters.dns_server.upstream_query import address_for
 from adapters.dns_server.upstream_sockets import ContainerSockets
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS
 from core.defaults import DNS_PORT, DOCKER_DNS_SERVER
+from core.dns.outcome import Outcome
 from core.dns.queriers import LocalContainers, Querier, RelayClient
-from core.dns.status import Outcome
 from core.ordered_set import OrderedSet
 
 DOCKER_TIMEOUT_MS = 13_000

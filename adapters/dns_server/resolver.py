@@ -29,9 +29,9 @@ from adapters.dns_server.wire import (
 )
 from core.defaults import DNS_CHECK_LABEL, DNS_SERVER
 from core.dns.answer_types import LOCAL, Member
+from core.dns.outcome import Outcome
 from core.dns.queriers import Querier, packed_address
 from core.dns.resolution import Referral, Resolution, resolve, resolve_for_addresses
-from core.dns.status import Outcome
 
 CHECK_LABEL = first_label(name_bytes(f"{DNS_CHECK_LABEL}."))
 CHECK_ANSWER = (Member(packed_address(DNS_SERVER), 0, LOCAL),)

@@ -48,7 +48,7 @@ from adapters.dns_server.wire import (
     failure,
     question_of,
 )
-from core.dns.status import Outcome
+from core.dns.outcome import Outcome
 from core.ordered_set import OrderedSet
 
 IN_FLIGHT_MAX = 4_096

@@ -9,7 +9,7 @@ Our own requests, which `http_client.py` sends, use HTTP/1.0, so the response en
 
 import re
 from typing import NamedTuple
-from urllib.parse import quote
+lazy from urllib.parse import quote
 
 ANSWER_SIZE_MAX = 64 * 1024 * 1024
 """The maximum response size in bytes: enough for Docker's list of tens of thousands of containers with their labels."""

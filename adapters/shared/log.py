@@ -10,7 +10,6 @@ agent and all its child processes.
 
 import contextlib
 import os
-import shutil
 import sys
 import time
 from collections import OrderedDict
@@ -106,7 +105,7 @@ class Log:
             with path.open("rb") as old, older.open("xb") as new:
                 # Only the end is copied, because the file may have grown far beyond the limit.
                 old.seek(-SIZE_MAX, os.SEEK_END)
-                shutil.copyfileobj(old, new)
+                new.write(old.read(SIZE_MAX))
         except OSError:
             # There may be no space for the copy. New lines are worth more than old ones, so the file is emptied anyway.
             older.unlink(missing_ok=True)

@@ -11,8 +11,8 @@ import hashlib
 import re
 from collections.abc import Iterable
 
-from core.containers.description import Description
 from core.defaults import SHORT_ID_SIZE
+lazy from core.containers.description import Description
 
 GENERATED = re.compile("[0-9a-f]{12}")
 """A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""

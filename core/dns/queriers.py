@@ -4,11 +4,11 @@ import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from core.containers.description import RelaySettings
 from core.containers.names import network_label
 from core.dns.answer_types import LOCAL, NETWORK_KEY_PREFIX, Member
 from core.ordered_set import OrderedSet
 from core.types import address_of
+lazy from core.containers.description import RelaySettings
 
 _ESCAPES = {ord(char): f"\\{ord(char):03}" for char in (".", NETWORK_KEY_PREFIX)}
 """Within a label, these would change which key of the zone a name means. Source: RFC 1035 §5.1."""

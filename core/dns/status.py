@@ -1,23 +1,13 @@
 """Defines the data types that describe DNS records and the DNS server in `weave status dns` and `weave report`."""
 
 from dataclasses import dataclass
-from enum import StrEnum
 
 from core.containers.description import READY
+from core.dns.outcome import Outcome
 from core.types import Address, PeerName
 
 STARTING = "it is starting"
 """The only `problem` of the DNS server process that is not a failure."""
-
-
-class Outcome(StrEnum):
-    """How a forwarded query has ended."""
-
-    ANSWERED = "answered"
-    NEGATIVE = "negative"
-    ERROR = "error"
-    NO_RESPONSE = "no_response"
-    OVERLOAD = "overload"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,7 @@
 """Words why a container of a Compose project may not run, for Docker's error, the log and the views."""
 
-from core.facts.types import RefusalRecord
 from core.wording.lists import abridged_set
+lazy from core.facts.types import RefusalRecord
 
 REFUSED = "weavenet refuses to start"
 """Docker's error contains this, which is how the plugin and the agent recognise it."""

@@ -10,12 +10,12 @@ import shlex
 from collections.abc import Collection, Iterator, Sequence
 
 from core.health.diagnostic import WARNING, Finding
-from datapath.checks.host_firewall import paths
-from datapath.checks.host_firewall.decision import FAMILY_VERSIONS, Answer, decide
-from datapath.checks.host_firewall.reader import read_ruleset
-from datapath.checks.host_firewall.rules import Ruleset, Table
 from datapath.firewall.agent_ports import RUNTIME_BRIDGE
 from datapath.netlink.interfaces import Interface, interfaces, with_default_route
+lazy from datapath.checks.host_firewall import paths
+lazy from datapath.checks.host_firewall.decision import FAMILY_VERSIONS, Answer, decide
+lazy from datapath.checks.host_firewall.reader import read_ruleset
+lazy from datapath.checks.host_firewall.rules import Ruleset, Table
 
 GUEST_KINDS = ("tun", "veth")
 """The kinds of the ports of virtual machines, and of containers."""

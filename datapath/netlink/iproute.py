@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from socket import NETLINK_ROUTE
 from typing import Any
 
-from pyroute2 import AsyncIPRoute
+from pyroute2.iproute import AsyncIPRoute
 from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted, NetlinkError
 
 from datapath.netlink import client

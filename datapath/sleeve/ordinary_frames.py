@@ -10,7 +10,7 @@ everything.
 
 import ctypes
 import mmap
-import platform
+import os
 import struct
 from collections.abc import Callable
 from pathlib import Path
@@ -174,7 +174,7 @@ class NativeForwarder:
 def load() -> ctypes.CDLL | None:
     """Load the C library; return None if there is none for this architecture."""
     try:
-        return ctypes.CDLL(str(NATIVE_DIRECTORY / f"ordinary_frames-{platform.machine()}"))
+        return ctypes.CDLL(str(NATIVE_DIRECTORY / f"ordinary_frames-{os.uname().machine}"))
     except OSError:
         return None
 

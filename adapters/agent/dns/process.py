@@ -31,7 +31,8 @@ from adapters.shared.dns.sockets import SocketAddress, host_port_text
 from adapters.shared.options.dns import ServerOptions
 from core.defaults import DNS_NO_RECURSION_ADDRESS
 from core.dns.answer_types import NETWORK_KEY_PREFIX, NameAnswers
-from core.dns.status import STARTING, DnsServerStatus, Outcome
+from core.dns.outcome import Outcome
+from core.dns.status import STARTING, DnsServerStatus
 from core.effects import ConfineDnsClients, Effect, ServeNames
 from core.events import DnsServerStarted
 from core.log_level import LogLevel, WriteLog

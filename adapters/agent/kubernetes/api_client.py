@@ -17,7 +17,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-import aiohttp
+import aiohttp.client
 
 from adapters.agent.kubernetes.api_credentials import AccessError, ApiAccess
 

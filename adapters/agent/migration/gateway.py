@@ -9,6 +9,7 @@ publishes which hosts still run Weave Net, and every agent shows that list in it
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from pathlib import Path
 
 from aiohttp import web
@@ -19,9 +20,7 @@ from adapters.agent.requests import Requests
 from adapters.shared.http_client import connected
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_credentials import peer_pid
-from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi, RouterError
 from adapters.shared.weave_net.paths import gateway_socket
-from adapters.shared.weave_net.report import OldReport
 from core.defaults import COPIED_RECORDS
 from core.effects import Refusal
 from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, SetRemainingHosts
@@ -34,6 +33,8 @@ from core.membership.migration import conflicting_routers, remaining, unclaimed
 from core.membership.record_copies import RecordCopies
 from core.replica import Replica
 from core.types import PeerName
+lazy from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi, RouterError
+lazy from adapters.shared.weave_net.report import OldReport
 
 POLL_S = 0.5
 RETRY_S = 0.05
@@ -54,7 +55,6 @@ class MigrationPart(AgentPart):
     ) -> None:
         self._config = settings.config
         self._socket = gateway_socket(settings.data)
-        self._api = RouterApi(f"unix://{self._socket}")
         self._replica = replica
         self._requests = requests
         self._link = link
@@ -66,6 +66,11 @@ class MigrationPart(AgentPart):
         self._failure = ""
         self._busy = asyncio.Lock()
         self._is_active = settings.config.runs_gateway
+
+    @cached_property
+    def _api(self) -> RouterApi:
+        """Only the host with the gateway loads this client, when it starts."""
+        return RouterApi(f"unix://{self._socket}")
 
     def routes(self) -> Iterable[Route]:
         """Return those that `weave import` uses."""

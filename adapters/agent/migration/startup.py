@@ -5,24 +5,26 @@ migration gateway (`gateway.py`, `stale_flows.py`). On a host that is not being 
 component shows the progress of a migration elsewhere in the network.
 """
 
+import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from adapters.agent.kubernetes.node_agent import NodeAgent
 from adapters.agent.loop import Loop
 from adapters.agent.migration.docker import await_import, import_parts
 from adapters.agent.migration.gateway import MigrationPart
 from adapters.agent.migration.kubernetes.kernel import Kernel
-from adapters.agent.migration.kubernetes.parts import migration_parts
-from adapters.agent.migration.kubernetes.switch import Switch, await_switch
-from adapters.agent.migration.stale_flows import RunIn, StaleFlows
 from adapters.agent.part import AgentPart
 from adapters.agent.requests import Requests
+from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net.paths import gateway_socket
 from core.log_level import WriteLog
 from core.replica import Replica
+lazy from adapters.agent.kubernetes.node_agent import NodeAgent
+lazy from adapters.agent.migration.kubernetes.parts import migration_parts
+lazy from adapters.agent.migration.kubernetes.switch import Switch, await_switch
+lazy from adapters.agent.migration.stale_flows import StaleFlows
 
 LoadPrograms = Callable[[], Mapping[str, int]]
 """Returns the descriptors of the eBPF programs, by name."""
@@ -32,21 +34,22 @@ LoadPrograms = Callable[[], Mapping[str, int]]
 class MigrationKernel:
     """The kernel operations of both procedures. `adapters.agent.wiring` supplies them."""
 
-    node: Kernel
+    load_node: Callable[[], Kernel]
     link_gateway: Callable[[LoadPrograms, str, str], bool]
     """See `datapath.devices.gateway_link.ensure`."""
     keep_dns_rules: Callable[[str], str]
     """See `datapath.firewall.docker_bridge_dns.check`."""
-    run_in: RunIn
+    run_in: Callable[[str, Callable[[], socket.socket]], socket.socket]
+    """See `datapath.netns.run_in`."""
 
 
-@dataclass(frozen=True, slots=True)
 class Migration:
     """What remains to be done once the agent runs."""
 
-    kernel: MigrationKernel
-    switch: Switch | None = None
-    """None unless this is a node of a cluster that is being migrated."""
+    def __init__(self, kernel: MigrationKernel, switch: Switch | None = None) -> None:
+        """`switch` is None unless this is a node of a cluster that is being migrated."""
+        self.kernel = kernel
+        self.switch = switch
 
     def parts(
         self,
@@ -79,6 +82,8 @@ def await_migration(
     `preload` is called shortly before traffic pauses. Call this before the event loop starts. Raises: StartError.
     """
     config = replace(settings.config, runs_gateway=gateway_socket(settings.data).parent.exists())
-    settings, switch = await_switch(replace(settings, config=config), kernel.node, preload)
+    settings, switch = replace(settings, config=config), None
+    if settings.of(KubernetesOptions) is not None:
+        settings, switch = await_switch(settings, kernel.load_node(), preload)
     await_import(settings, preload)
     return settings, Migration(kernel, switch)

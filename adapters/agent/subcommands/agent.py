@@ -4,7 +4,6 @@ import os
 import sys
 
 from adapters.agent import main
-from adapters.agent.kubernetes import uninstall
 from adapters.agent.lifecycle import startup
 from adapters.agent.lifecycle.service_managers import remember
 from adapters.agent.subcommands.stop_and_reset import remove_all
@@ -22,6 +21,7 @@ from adapters.shared.agent_process import (
 )
 from adapters.shared.command_line import Failure, ensure_root, protect_files
 from adapters.shared.password import PasswordError
+lazy from adapters.agent.kubernetes import uninstall
 
 
 def agent(args: list[str]) -> int:

@@ -17,6 +17,7 @@ from adapters.agent.lifecycle.configuration import Configuration
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.link_figures import LinkFigures
 from adapters.agent.loop import Loop, StateMachine
+from adapters.agent.mesh.handshake import load_key_exchange
 from adapters.agent.mesh.host_log import HostLog
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.network_lock import load_identity
@@ -25,7 +26,6 @@ from adapters.agent.migration.startup import Migration
 from adapters.agent.part import AgentPart, Alarm, Reporter
 from adapters.agent.runtimes.bridges import RuntimeBridges
 from adapters.agent.storage.journal import Journal
-from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
 from adapters.agent.watchers.disk_watch import DiskWatch
 from adapters.agent.watchers.housekeeping import Housekeeping
 from adapters.agent.watchers.kernel_watch import ForeignRulesWatch, KernelWatch
@@ -48,6 +48,7 @@ from datapath.firewall import dns_redirect, return_path
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.monitor import Monitor
 from datapath.sleeve.process import Sleeve
+lazy from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +71,8 @@ def create_components(
     config, identity = load_identity(start, has_journal=bool(recovered.streams), log=log.write)
     settings, key = replace(start.settings, config=config), start.key
     assert (key is not None) == config.has_password, "a key is required if and only if a password is set"
+    if config.has_password:
+        load_key_exchange()
     entropy = secrets.randbits(128)
     replica = Replica(config, recovered, random.Random(entropy))
     state_machine, recording = _recorded(replica, settings, recovered, entropy, log)

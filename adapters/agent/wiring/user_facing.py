@@ -25,8 +25,6 @@ from adapters.agent.http.server import HttpServer
 from adapters.agent.http.service_routes import ServiceRoutes
 from adapters.agent.http.status_routes import StatusRoutes
 from adapters.agent.kernel.kernel_access import KernelAccess
-from adapters.agent.kubernetes.node_agent import node_agent
-from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.lifecycle.hand_back import hand_back_at_shutdown
 from adapters.agent.link_figures import LinkFigures
 from adapters.agent.loop import Loop
@@ -63,6 +61,8 @@ from datapath.firewall.gateway_bridge import set_rules
 from datapath.firewall.published_ports import PortsTable
 from datapath.gateway_guard import GatewayGuard
 from datapath.port_hold import PortHold
+lazy from adapters.agent.kubernetes.node_agent import node_agent
+lazy from adapters.agent.kubernetes.parts import node_parts
 
 
 def user_facing_parts(

@@ -8,6 +8,7 @@ This module is the helper's side, and `ControlSocket` describes the protocol. Th
 `adapters/agent/children/handover.py`.
 """
 
+import array  # noqa: F401  # `socket.send_fds` would load it during an upgrade
 import contextlib
 import json
 import os

@@ -6,9 +6,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureOptions
 from adapters.shared.options.values import SettingsError
 from core.config import Config
+lazy from adapters.shared.options.feature_context import FeatureContext
 
 DIRECTORY_MODE = 0o750
 

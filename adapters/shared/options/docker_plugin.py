@@ -1,17 +1,18 @@
 """Parses the Docker plugin's options from those of `weave launch`, and encodes them as one argument for its process."""
 
-import argparse
 import json
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, replace
+lazy import argparse
 
 from adapters.shared.docker.networks import DRIVERS
-from adapters.shared.options import docker_proxy as docker_options
-from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
-from core.config import Config
+from adapters.shared.options.feature import Feature, FeatureOptions
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS
 from core.types import IPV4
+lazy from adapters.shared.options import docker_proxy as docker_options
+lazy from adapters.shared.options.feature_context import FeatureContext
+lazy from core.config import Config
 
 SOCKETS = "/run/docker/plugins"
 """The directory in which Docker searches for the sockets of plugins."""

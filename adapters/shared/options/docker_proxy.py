@@ -1,6 +1,5 @@
 """Parses the Docker proxy's options from those of `weave launch`, and encodes them as one argument for its process."""
 
-import argparse
 import json
 import os
 import re
@@ -8,13 +7,14 @@ import stat
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+lazy import argparse
 
-from adapters.shared import saved_config
 from adapters.shared.docker.tls import Tls, of_client, running_daemon
-from adapters.shared.options.values import docker_bridge
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS, DOCKER_BRIDGE, PROXY_PORT, PROXY_SOCKET
 from core.formats.numbers import whole_number
 from core.formats.parse_errors import parse_error_text
+lazy from adapters.shared import saved_config
+lazy from adapters.shared.options.values import docker_bridge
 
 TCP_DEFAULT = f"tcp://127.0.0.1:{PROXY_PORT}"
 """Where the proxy listens if the daemon is on TCP."""

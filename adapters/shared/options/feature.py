@@ -4,24 +4,11 @@ A `Feature` declares and parses the options, and `FeatureOptions` holds the pars
 features: event recording, the Docker plugin and Kubernetes support.
 """
 
-import argparse
 from collections.abc import Iterable, Mapping
-from pathlib import Path
-from typing import NamedTuple
+lazy import argparse
 
-from core.config import Config
-
-
-class FeatureContext(NamedTuple):
-    """The general settings on which a feature's options may depend."""
-
-    config: Config
-    runtime: Path
-    """Directory of the agent's control socket."""
-    data: Path
-    """Directory of the journal."""
-    level: str
-    """The minimum log level."""
+lazy from adapters.shared.options.feature_context import FeatureContext
+lazy from core.config import Config
 
 
 class FeatureOptions:

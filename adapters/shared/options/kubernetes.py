@@ -11,7 +11,8 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureOptions
+from adapters.shared.options.feature_context import FeatureContext
 from adapters.shared.options.go_flags import LaunchArguments
 from adapters.shared.options.values import nickname
 from core.config import Config

@@ -5,7 +5,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureOptions
+from adapters.shared.options.feature_context import FeatureContext
 from adapters.shared.options.values import number
 
 MIB = 1024 * 1024

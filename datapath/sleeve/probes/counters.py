@@ -82,7 +82,7 @@ class Counters:
 
 def possible_cpus() -> int:
     """Return how many values a per-CPU map has for each key."""
-    with open("/sys/devices/system/cpu/possible", encoding="ascii") as file:
+    with open("/sys/devices/system/cpu/possible", encoding="utf-8") as file:
         last = file.read().strip().replace(",", "-").split("-")[-1]
     return int(last) + 1
 

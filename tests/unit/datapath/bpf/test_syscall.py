@@ -1,6 +1,7 @@
 """Tests loading eBPF programs: retries after a signal, RLIMIT_MEMLOCK on older kernels, and 32-bit systems."""
 
 import errno
+import os
 import resource
 
 import pytest
@@ -79,7 +80,7 @@ def test_rlimit_memlock_is_raised_as_far_as_permitted(
 @pytest.mark.parametrize("machine", ["aarch64", "x86_64", "armv7l"])
 def test_a_32_bit_process_is_refused_before_any_system_call(monkeypatch: pytest.MonkeyPatch, machine: str) -> None:
     monkeypatch.setattr("sys.maxsize", 2**31 - 1)
-    monkeypatch.setattr("platform.machine", lambda: machine)
+    monkeypatch.setattr("os.uname", lambda: os.uname_result(("Linux", "host", "6.1", "1", machine)))
     monkeypatch.setattr(syscall, "_libc", None)
     with pytest.raises(OSError, match="32-bit"):
         syscall.map_create(2, 4, 4, 1, 0, "probe")

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from adapters.agent.http.metrics import Metrics
-from core.dns.status import DnsServerStatus, Outcome
+from core.dns.outcome import Outcome
+from core.dns.status import DnsServerStatus
 from core.health.diagnostic import warning
 from core.health.drop_counters import Counters
 from core.health.problems import Problem

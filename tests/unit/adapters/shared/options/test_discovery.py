@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from adapters.shared.options.discovery import Discovery, DiscoveryOptions
-from adapters.shared.options.feature import FeatureContext
+from adapters.shared.options.feature_context import FeatureContext
 from adapters.shared.options.values import SettingsError
 from tests.unit.core.playbook import config
 
