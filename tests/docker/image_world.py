@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from core.version import VERSION
+
 ROOT = Path(__file__).parents[2]
 BUILD_TIMEOUT_S = 900.0
 """Allows for about 20 MB of downloads if the cache is empty, and for a slow, busy machine."""
@@ -22,5 +24,4 @@ def agent_image() -> Path:
         check=False,
     )
     assert result.returncode == 0, result.stderr
-    (image,) = (ROOT / "build").glob("weave-*.tar")
-    return image
+    return ROOT / f"build/weave-{VERSION}.tar"
