@@ -58,7 +58,4 @@ if __name__ == "__main__":
     gc.set_threshold(COLLECT_AFTER)
     _use_one_heap()
     libraries.omit_unused_parts()
-    exit_status = run_program(lambda: main(sys.argv[1:]))
-    # Otherwise Python collects all objects before it exits, while the next agent is waiting.
-    gc.freeze()
-    sys.exit(exit_status)
+    sys.exit(run_program(lambda: main(sys.argv[1:])))

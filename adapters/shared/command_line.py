@@ -3,7 +3,9 @@
 Every command imports this module, so it avoids slow imports.
 """
 
+import atexit
 import errno
+import gc
 import io
 import os
 import sys
@@ -45,6 +47,8 @@ def run_program(action: Callable[[], int]) -> int:
     Output is UTF-8 with LF line endings. A closed pipe neither interrupts the command nor changes its status, and a
     full disk causes no traceback.
     """
+    # Python would otherwise search all objects for cycles as it exits, which takes a tenth of a short command's time.
+    atexit.register(gc.freeze)
     sys.stdout, sys.stderr = _surviving_its_reader(sys.stdout), _surviving_its_reader(sys.stderr)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
