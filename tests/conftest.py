@@ -8,6 +8,7 @@ import threading
 import hypothesis
 import pytest
 
+from tests import cpu_time
 from tests.support import other_docker
 from tests.targets import LONG, TARGETS, target_of
 
@@ -28,7 +29,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--target", choices=TARGETS, help="run only the tests of this make target")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(cpu_time)
     other_docker.put_on_path()
 
 

@@ -31,6 +31,12 @@ DIRECTORIES = {
 """The longest match decides."""
 TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 
+BUDGETS_S = {
+    "test": {"tests/": 1},
+    "test-system": {"tests/": 1},
+}
+"""The CPU seconds that the tests of a directory may take in CI, on the machine of `docs/reference/figures.md`."""
+
 LONG = (
     "tests/endurance/test_short_run.py",
     "tests/docker/versions/test_compose_up.py",

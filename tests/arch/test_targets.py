@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.summary import summarize
-from tests.targets import DIRECTORIES, LONG
+from tests.summary import CPU_FILE, summarize
+from tests.support.marks import NEEDS_PRIVILEGES
+from tests.targets import BUDGETS_S, DIRECTORIES, LONG
 
 ROOT = Path(__file__).parents[2]
 SAMPLE = """
@@ -33,6 +34,13 @@ def test_file(): pass
 @pytest.mark.parametrize("case", ["own", pytest.param("slow", marks=pytest.mark.nightly("a second variant"))])
 def test_function(case): pass
 """
+DAEMON = """
+import subprocess, sys
+BUSY = "import time\\nwhile time.process_time() < 0.5: pass"
+def test_daemon():
+    # The pipe closes when the daemon exits, but nobody waits for that process.
+    subprocess.run(("setsid", "--fork", sys.executable, "-c", BUSY), stdout=subprocess.PIPE, check=True)
+"""
 PRINT_TARGETS = """
 from tests.targets import target_of
 def pytest_collection_modifyitems(items):
@@ -42,7 +50,11 @@ def pytest_collection_modifyitems(items):
 
 
 def test_every_listed_file_and_directory_exists() -> None:
-    assert [path for path in (*DIRECTORIES, *LONG) if not (ROOT / path).exists()] == []
+    assert [
+        path
+        for path in (*DIRECTORIES, *LONG, *BUDGETS_S["test"], *BUDGETS_S["test-system"])
+        if not (ROOT / path).exists()
+    ] == []
 
 
 def collect(directory: Path, files: dict[str, str]) -> subprocess.CompletedProcess[str]:
@@ -96,6 +108,23 @@ def test_a_failure_counts_unless_the_retry_passes(tmp_path: Path) -> None:
     assert not has_passed
     failed = text.partition("Failed:\n")[2].partition("\n\n")[0].split()
     assert failed == [f"test_sample::test_{name}" for name in ("bad_teardown", "broken", "vanishing")]
+
+
+@NEEDS_PRIVILEGES
+def test_a_daemon_counts_towards_the_budget_of_its_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "tests/busy").mkdir(parents=True)
+    (tmp_path / "tests/busy/test_daemon.py").write_text(DAEMON)
+    command = (sys.executable, "-P", "-m", "pytest", "-p", "tests.cpu_time", "--junitxml=target/part.xml")
+    environment = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, check=True)
+    monkeypatch.setitem(BUDGETS_S, "target", {"tests/": 0, "tests/busy/": 0})
+
+    text, has_passed = summarize(tmp_path / "target")
+    assert has_passed
+    assert re.findall(r"(\S+)  is over its budget", text) == ["tests/busy/"]
+    seconds, file = (tmp_path / "target" / CPU_FILE).read_text().split()
+    assert file == "tests/busy/test_daemon.py"
+    assert float(seconds) >= 0.5
 
 
 def test_a_run_without_results_has_not_passed(tmp_path: Path) -> None:
