@@ -3,7 +3,7 @@
 The CLI uses the blocking `exchange`; daemons use `exchange_async` and `lines`. An address is `unix://PATH` or
 `tcp://HOST:PORT`. `http_message.py` formats requests and parses responses.
 
-Every CLI command imports this module, so asyncio is imported only in the functions that need it.
+Every CLI command imports this module, so asyncio is imported lazily.
 
 `http.client` does not fit, because it is only blocking, and the helper processes would need `aiohttp`.
 """

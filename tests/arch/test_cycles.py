@@ -1,6 +1,6 @@
 """Checks that there are no import cycles between modules, or between the subpackages of `core`, `datapath` and `sim`.
 
-Imports inside functions count too.
+Lazy imports count too.
 """
 
 import ast

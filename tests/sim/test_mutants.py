@@ -52,7 +52,7 @@ def test_crash_in_the_simulator_does_not_count_as_a_violation_or_a_failed_assert
 
 
 def test_mutant_that_fails_to_start_is_reported_with_the_error() -> None:
-    bad_import = Edit("core/replica.py", "import annotations\n", "import annotations\nimport nothing\n")
+    bad_import = Edit("core/replica.py", "import random\n", "import random\nimport nothing\n")
     verdict = attempt(Mutant("nonsense", "No such module.", (bad_import,), "none"), 1)
     assert not verdict.is_caught
     assert "No module named 'nothing'" in verdict.text
