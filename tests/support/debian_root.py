@@ -67,7 +67,7 @@ def guest_tools() -> Path:
 
 def root(suite: str, packages: tuple[str, ...]) -> Path:
     """Return a root directory in which programs of a suite run. Raises: UnavailableError."""
-    return _unpacked(suite, "root", packages, with_dependencies=True)
+    return _unpacked(suite, f"root-{cache.key_of(packages)}", packages, with_dependencies=True)
 
 
 def newest_docker() -> Path:
