@@ -6,11 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import debian_package
 import pytest
+from architectures import native
 
 from bench.size import SMALLEST_VARIABLE
 from tests.support import debian_root, guest
 from tests.support.privileges import why_unprivileged
+from tests.support.released_builds import copy_released_package
+from tests.support.releases import PREVIOUS
 from tests.support.timeouts import EMULATION_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
@@ -19,7 +23,7 @@ IN_SUITE = re.findall(r"^from bench\.(\w+) import", (ROOT / "bench/run.py").read
 """These run as parts of `bench.run`."""
 SUITE_TIMEOUT_S = 2 * EMULATION_TIMEOUT_S
 """`bench.run` takes nearly half an hour beside other tests."""
-IN_GUEST = "instruction_counts"
+IN_GUEST, WITH_PACKAGES = "instruction_counts", "two_packages"
 SIMULATED = ("ageing_network", "large_network")
 ARGUMENTS = {
     "by_ipv6": ("1",),
@@ -29,7 +33,12 @@ ARGUMENTS = {
     "start_up": ("1",),
 }
 """The runs of the benchmarks that take their size from the command line."""
-RUNS = [(name, args) for name in PROGRAMS if name not in (*IN_SUITE, IN_GUEST) for args in ARGUMENTS.get(name, ("",))]
+RUNS = [
+    (name, args)
+    for name in PROGRAMS
+    if name not in (*IN_SUITE, IN_GUEST, WITH_PACKAGES)
+    for args in ARGUMENTS.get(name, ("",))
+]
 
 
 def output_of(module: str, *args: str) -> str:
@@ -50,6 +59,15 @@ def test_benchmark_prints_figures(name: str, args: str) -> None:
     if why_unprivileged() and name not in SIMULATED:
         pytest.skip(why_unprivileged())
     assert re.search(r"\d", output_of(f"bench.{name}", *args.split()))
+
+
+def test_the_package_is_compared_with_that_of_the_previous_release(tmp_path: Path) -> None:
+    if reason := debian_root.why_none():
+        pytest.skip(reason)
+    copy_released_package(PREVIOUS, tmp_path)
+    (baseline,) = tmp_path.iterdir()
+    package = debian_package.build(tmp_path, native())
+    assert re.search(r"weave stop: \d", output_of(f"bench.{WITH_PACKAGES}", str(baseline), str(package)))
 
 
 def test_instructions_are_counted_in_a_guest() -> None:
