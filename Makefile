@@ -85,7 +85,7 @@ system-kernel-then-kubernetes:
 	$(MAKE) --no-print-directory system-kubernetes && exit $$status
 
 system-kernel:
-	$(call run-part,tests/kernel --numprocesses=2 $(BY_FILE))
+	$(call run-part,tests/kernel --numprocesses=3 $(BY_FILE))
 
 # These tests share one cluster, so they run one after the other.
 system-kubernetes:
@@ -94,11 +94,10 @@ system-kubernetes:
 system-compute:
 	$(call run-part,$(COMPUTE) --numprocesses=2 $(BY_FILE),nice)
 
-# Every directory that no other part names. At night this is the longest part, and two workers would leave a CPU idle.
-DAEMON_WORKERS = $(if $(filter test-compatibility,$(TARGET)),4,2)
+# Every directory that no other part names. This is the longest part, and fewer workers would leave a CPU idle.
 system-daemons:
 	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) \
-		--numprocesses=$(DAEMON_WORKERS) $(BY_FILE))
+		--numprocesses=4 $(BY_FILE))
 
 # The Debian package on whole virtual machines: README's commands, ESP, reboots and arm64. Not in CI.
 test-machines: privileges $(READY)-machines

@@ -2,10 +2,10 @@
 
 A test belongs to the target of its directory, unless it or its file has a marker:
 
-    quick              `make test` must finish within 8 minutes on two cores, never retries, and has only the packages
+    quick              `make test` must finish within 6 minutes on two cores, never retries, and has only the packages
                        of `setup.sh quick`.
     system             `make test-system` has the rest of what guards security, users' data and the main paths. It must
-                       keep `.ci/run` within 70 minutes.
+                       keep `.ci/run` within 45 minutes.
     nightly(REASON)    `make test-compatibility` runs nightly and for releases.
 
 A test's marker overrides that of its file. If a test and its parameters have several, the last in this list applies.
@@ -32,8 +32,20 @@ DIRECTORIES = {
 TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 
 BUDGETS_S = {
-    "test": {"tests/": 1},
-    "test-system": {"tests/": 1},
+    "test": {"tests/": 60, "tests/kernel/": 160, "tests/laws/": 60, "tests/sim/": 110, "tests/unit/": 170},
+    "test-system": {
+        "tests/": 100,
+        "tests/docker/": 500,
+        "tests/docker/versions/": 750,
+        "tests/docs/": 150,
+        "tests/kernel/": 380,
+        "tests/kernel/agents/": 800,
+        "tests/kubernetes/": 200,
+        "tests/laws/": 120,
+        "tests/packaging/": 200,
+        "tests/sim/": 480,
+        "tests/unit/": 280,
+    },
 }
 """The CPU seconds that the tests of a directory may take in CI, on the machine of `docs/reference/figures.md`."""
 
@@ -47,6 +59,8 @@ LONG = (
     "tests/packaging/test_upgrade_from_release.py",
     "tests/chaos/test_fixed_seeds.py",
     "tests/plain_switch/test_stories.py",
+    "tests/docker/versions/test_policy_coverage.py",
+    "tests/docker/test_systemd.py",
     "tests/docker/test_attach.py",
     "tests/docker/test_image.py",
     "tests/docker/test_saved_config.py",
@@ -56,6 +70,9 @@ LONG = (
     "tests/docs/test_home_and_server.py",
     "tests/docs/test_readme.py",
     "tests/docs/test_reverse_proxy.py",
+    "tests/kernel/agents/test_closed_by_default.py",
+    "tests/kernel/agents/test_lock.py",
+    "tests/kernel/bpf/test_packets_contract.py",
     "tests/kernel/agents/test_continuity.py",
     "tests/kernel/agents/test_continuity_etcd.py",
     "tests/kernel/agents/test_dns.py",
@@ -63,6 +80,8 @@ LONG = (
     "tests/kernel/agents/test_weave_command.py",
     "tests/laws/test_any_facts_laws.py",
     "tests/laws/test_recording_laws.py",
+    "tests/sim/test_crash_points.py",
+    "tests/sim/test_regressions.py",
     "tests/sim/test_profiles.py",
     "tests/sim/test_seeds.py",
     "tests/sim/test_sparse_graph.py",

@@ -210,6 +210,7 @@ def test_compose_services_on_two_hosts_resolve_and_reach_each_other(hosts: tuple
     eventually(lambda: host_b.weave("dns-lookup", "web").stdout == "")
 
 
+@pytest.mark.nightly("a further way to attach")
 @pytest.mark.skipif(bool(debian_root.why_none()), reason=f"COMPOSE 2 IS NOT TESTED: {debian_root.why_none()}")
 def test_compose_networks_links_and_health_checks_work_through_the_proxy(newest: NewestDocker) -> None:
     newest.compose("up", "-d", "--wait")

@@ -46,6 +46,7 @@ def is_reachable(docker: PluginHost, address: str) -> bool:
     return docker.try_to("exec", "client", "ping", "-c1", "-W1", address).returncode == 0
 
 
+@pytest.mark.nightly("the doctor's advice, which unit tests also check")
 def test_advised_command_adds_the_labels_and_keeps_the_addresses(docker: PluginHost, tmp_path: Path) -> None:
     run = ("run", "-d", "--net=none", "--stop-signal=KILL", "--label=weave.namespace=shop")
     docker(*run, "--name=client", IMAGE, "sleep", "1000")

@@ -60,6 +60,7 @@ def place(hosts: Hosts) -> None:
     await_status(hosts, "project=shop&level=warning", 200)
 
 
+@pytest.mark.nightly("unit tests check each of these views")
 @pytest.mark.skipif(browsers.find() is None, reason="NOT TESTED: the web UI needs chromium")
 def test_every_view_shows_a_missing_and_a_misplaced_service(machines: Machines, hosts: Hosts) -> None:
     host1, host2 = hosts
@@ -86,6 +87,7 @@ def test_every_view_shows_a_missing_and_a_misplaced_service(machines: Machines, 
         host2.run("docker rm -f stray")
 
 
+@pytest.mark.nightly("unit tests check each of these views")
 def test_a_prune_is_no_outage_and_a_missed_edit_is_a_warning(hosts: Hosts) -> None:
     host1, host2 = hosts
     place(hosts)

@@ -6,6 +6,8 @@ import subprocess
 import time
 from pathlib import Path
 
+import pytest
+
 from tests.docker.orphans import checked_hosts as checked_hosts
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.proxied import BARE, Proxied, proxies, run
@@ -36,6 +38,7 @@ def test_agent_upgrade_does_not_interrupt_running_or_new_docker_commands(docker:
     assert_still_streaming(docker, follower)
 
 
+@pytest.mark.nightly("a further reason to replace the proxy")
 def test_proxy_is_replaced_when_options_change_and_the_old_one_drains(docker: Proxied) -> None:
     run(docker, "-d", "--name", "job", IMAGE, "sh", "-c", TICKS)
     (first,) = proxies(docker)

@@ -49,7 +49,12 @@ def expect(shell: Shell, *containers: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "run", ["docker run --net=weave", "docker $(weave config) run", "docker run"], ids=["plugin", "proxy", "all"]
+    "run",
+    [
+        pytest.param("docker run --net=weave", id="plugin"),
+        pytest.param("docker $(weave config) run", marks=pytest.mark.nightly("a further way to attach"), id="proxy"),
+        pytest.param("docker run", marks=pytest.mark.nightly("a further way to attach"), id="all"),
+    ],
 )
 def test_shared_name_follows_health_checks_and_signals(hosts: Hosts, run: str) -> None:
     one, two = hosts

@@ -179,6 +179,7 @@ def test_unit_file_from_0_1_0_still_works_and_is_reported_by_doctor(host: System
     assert "/etc/systemd/system/weave.service" not in host.run("weave", "doctor")
 
 
+@pytest.mark.nightly("an operator's own unit")
 @pytest.mark.parametrize(("name", "boots"), [("weave.service", 1), ("network-of-containers.service", 2)])
 def test_custom_unit_can_run_weave_launch_at_boot(host: SystemdHost, name: str, boots: int) -> None:
     command = f"[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=weave launch {' '.join(NO_DOCKER)}\n"

@@ -206,6 +206,7 @@ def test_live_restore_keeps_attachments_and_exits_during_downtime_are_detected(d
     eventually(lambda: docker.address(stays) == "")
 
 
+@pytest.mark.nightly("a further launch option")
 def test_containers_are_watched_without_a_proxy(docker: LiveRestoreDocker) -> None:
     docker.weave("stop")
     args = ("--name", "7e:00:00:00:0e:01", "--ipalloc-init", "consensus=1", "--proxy=false")

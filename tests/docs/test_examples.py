@@ -35,6 +35,8 @@ SECTIONS_WITH_OWN_TESTS = (
     ("monitoring.md", "Prometheus and Grafana"),
     ("services.md", "Forward ports between a server and a home"),
 )
+AT_NIGHT = ("cni.md", "configure.md", "docker-proxy.md", "ipv6.md", "monitoring.md", "podman.md", "troubleshooting.md")
+SIDE_TOPIC = pytest.mark.nightly("a guide off the main path, whose features have tests of their own")
 RECIPES = {name: Path(__file__).parent / "recipes" / name for name in ("policy.md", "troubleshooting.md")}
 """By page, further examples that run after it, on the hosts that it has set up."""
 CHECKOUT = "checkout"
@@ -63,7 +65,10 @@ def _mentions_docker(page: Path) -> bool:
     )
 
 
-@pytest.mark.parametrize("page", _in_order(), ids=lambda page: page.stem)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, id=page.stem, marks=SIDE_TOPIC if page.name in AT_NIGHT else ()) for page in _in_order()],
+)
 def test_documentation_examples_run_and_print_the_documented_output(page: Path, request: pytest.FixtureRequest) -> None:
     default_location = CHECKOUT if page.parent.name == "tutorial" else HOSTS[0]
     blocks = examples(page.read_text("utf-8"), default_location)

@@ -11,6 +11,7 @@ from tests.docs.home_network import ADDRESSES, DOMAIN, SERVER, HomeNetwork, home
 from tests.docs.tutorial_reader import PAGE, follow
 
 
+@pytest.mark.nightly("a long tutorial; README's path runs in CI")
 @pytest.mark.skipif(shutil.which("pebble") is None, reason="pebble is not installed: the tutorial is not tested")
 def test_tutorial_serves_https_from_behind_a_nat_through_a_move_an_update_and_a_reboot(tmp_path: Path) -> None:
     with home_network(tmp_path) as network:

@@ -43,7 +43,6 @@ from sim.world.kernel import FakeKernel
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, devices, endpoint
 from tests.support.privileges import why_unprivileged
 
-pytestmark = pytest.mark.quick
 NUMBER = 7
 
 

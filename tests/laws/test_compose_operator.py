@@ -17,6 +17,7 @@ from tests.laws import compose_judge as judge
 from tests.laws.compose_judge import Broken
 from tests.laws.compose_operator import Operator
 
+pytestmark = pytest.mark.system
 SAMPLE = range(20)
 RARE = {
     "a late disk after a reset, under a service that no file names": 20317,

@@ -7,7 +7,7 @@ from sim.run import PROFILES
 
 SEEDS = range(100, 103)
 """These differ from the seeds in `test_seeds.py`."""
-SLOW_PROFILES = ("ageing", "autoscaling", "reinstall", "takeover")
+SLOW_PROFILES = ("ageing", "autoscaling", "home", "reinstall", "takeover")
 
 
 @pytest.mark.parametrize(

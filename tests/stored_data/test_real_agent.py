@@ -15,6 +15,7 @@ from tests.stored_data.releases import has
 from tests.stored_data.sample import HOSTS, reported, unpack
 
 pytestmark = [*NEEDS, pytest.mark.system]
+BETWEEN = pytest.mark.nightly("test_samples.py opens the files of every release")
 
 
 @pytest.fixture
@@ -35,7 +36,9 @@ def hosts(version: str, tmp_path: Path) -> Iterator[list[Host]]:
         yield hosts
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.6.0", "0.12.0", "0.16.0", "0.18.0"])
+@pytest.mark.parametrize(
+    "version", ["0.1.0", "0.16.0", "0.18.0", *(pytest.param(version, marks=BETWEEN) for version in ("0.6.0", "0.12.0"))]
+)
 def test_a_network_resumes_with_the_state_of_an_old_release(version: str, hosts: list[Host]) -> None:
     host1, host2, host3 = hosts
     for host in (host3, host1):

@@ -8,6 +8,8 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+
 from tests.docker.versions.both_dockers import docker_host
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
@@ -68,6 +70,7 @@ def use_docker(host: DockerHost, relay: Relay) -> None:
         assert "API version" not in host.try_run("env", f"DOCKER_HOST={ADDRESS}", "weave", *command.split()).stderr
 
 
+@pytest.mark.nightly("further versions of Docker")
 def test_requests_name_the_offered_version_through_an_upgrade_and_a_downgrade_of_docker(tmp_path: Path) -> None:
     for name in ("oldest", "newest"):
         (tmp_path / name).mkdir()

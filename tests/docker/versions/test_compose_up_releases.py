@@ -39,6 +39,7 @@ def test_a_placement_is_typed_once_and_a_release_waits_for_its_own_migration(pai
     assert (a(running), b("docker logs once-migrate-1")) == ("2", "schema2")
 
 
+@VARIANT
 def test_a_run_is_called_unchanged_only_if_it_is(pair: Pair) -> None:
     a = Directory(pair, 0, "same", {"web": IDLE | {"env_file": "web.env"}})
     assert UNCHANGED not in a("echo WORD=one >web.env; weave compose-up $A")

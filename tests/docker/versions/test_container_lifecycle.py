@@ -51,6 +51,7 @@ def settings(inspected: dict[str, Any]) -> Any:
     return json.loads(text.replace(inspected["Id"][:12], "ID"))
 
 
+@pytest.mark.nightly("the doctor's advice, which unit tests also check")
 def test_doctor_reports_a_running_container_whose_interface_is_gone(host: DockerHost) -> None:
     host("docker", "run", "-d", "--name=cut", "--net=weave", *SLEEPING)
     netns = host("docker", "inspect", "-f", "--net=/proc/{{.State.Pid}}/ns/net", "cut")

@@ -33,6 +33,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHost]:
         yield host
 
 
+@pytest.mark.nightly("a further order of starting")
 def test_compose_project_started_before_the_ipam_quorum_comes_up_completely(newest: DockerHost) -> None:
     def waiting() -> int:
         return len(json.loads(newest("weave", "status", "ipam", "--json"))["Waiting"])

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from tests.docker.versions.compose_directory import IDLE, Directory, on_both
 from tests.docker.versions.compose_directory import launched as launched
 from tests.docker.versions.compose_directory import pair as pair
@@ -26,6 +28,7 @@ def advised_command(notes: str, client: str) -> str:
     return command
 
 
+@pytest.mark.nightly("unit tests check this advice")
 def test_advised_export_and_import_restore_the_connections_that_a_placement_cuts(pair: Pair) -> None:
     hub = server(8123) | {"network_mode": "host", "depends_on": ["broker"]}
     flows = IDLE | {"extra_hosts": [f"{GATEWAY}:host-gateway"], "environment": {"HUB": f"http://{GATEWAY}:8123"}}
@@ -47,6 +50,7 @@ def test_advised_export_and_import_restore_the_connections_that_a_placement_cuts
     a("weave service rm house-broker-1883 house-hub")
 
 
+@pytest.mark.nightly("unit tests check this advice")
 def test_advised_option_returns_multicast_to_the_lan(pair: Pair) -> None:
     lan = {"driver": "macvlan", "driver_opts": {"parent": "eth0"}, "ipam": {"config": [{"subnet": "192.0.2.0/24"}]}}
     a = Directory(pair, 0, "lamps", {"hub": IDLE | {"networks": ["default", "lan"]}}, networks={"lan": lan})

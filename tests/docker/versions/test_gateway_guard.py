@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.versions.both_dockers import DOCKERS, unstarted_host
+from tests.docker.versions.both_dockers import NEWEST_AND_NIGHTLY_OLDER, unstarted_host
 from tests.docker.versions.newest_docker import pytestmark as pytestmark
 from tests.support.busybox import IMAGE
 from tests.support.waiting import eventually
@@ -14,7 +14,7 @@ PUBLIC = "198.18.9.1"
 ALARM = "has an address that belongs to another"
 
 
-@pytest.mark.parametrize("version", DOCKERS)
+@pytest.mark.parametrize("version", NEWEST_AND_NIGHTLY_OLDER)
 def test_container_cannot_take_a_published_port_even_while_no_agent_runs(tmp_path: Path, version: str) -> None:
     host = unstarted_host(version, tmp_path)
 

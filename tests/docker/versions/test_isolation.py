@@ -36,7 +36,7 @@ def verdicts(network: Internet, weave: Sequence[str] = ("weave",)) -> Iterator[t
 @pytest.mark.parametrize(
     ("docker", "host_count"),
     [
-        pytest.param("installed", 1, marks=pytest.mark.quick),
+        ("installed", 1),
         ("newest", 2),
         pytest.param("installed", 2, marks=VARIANT),
         pytest.param("newest", 1, marks=VARIANT),

@@ -196,6 +196,7 @@ def test_refused_restart_is_reported_and_retried(pair: Pair) -> None:
     eventually(lambda: host.running() == ["web"] and "refused" not in host("weave", "ls"), "the retry")
 
 
+@pytest.mark.nightly("a further application")
 def test_traefik_serves_two_projects_that_each_have_a_private_db(pair: Pair) -> None:
     one, two = pair
     one("docker", "import", "-", "traefik", data=proxy_images.image_of(proxy_images.programs() / "traefik"))

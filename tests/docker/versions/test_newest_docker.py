@@ -101,6 +101,7 @@ def test_doctor_reports_no_problems_with_the_newest_docker(hosts: Hosts) -> None
         assert {item["verdict"] for item in findings if item["what"] == "firewall"} == {"ok"}, findings
 
 
+@pytest.mark.nightly("a further reason for a failed start")
 def test_container_start_fails_with_the_cause_if_ipalloc_ranges_differ(hosts: Hosts) -> None:
     _, b = hosts
     b("docker", "rm", "-f", "client", "two")

@@ -268,8 +268,17 @@ def test_no_datagram_escapes_at_a_start_or_while_networks_change(lab: PolicyLab)
     eventually(lambda: not has_hold(host))
 
 
-@pytest.mark.parametrize("step", ["hold", "port", "programs"])
-@pytest.mark.parametrize("ending", ["kill", "stop"])
+@pytest.mark.parametrize(
+    ("ending", "step"),
+    [
+        ("kill", "hold"),
+        ("kill", "port"),
+        ("kill", "programs"),
+        ("stop", "port"),
+        pytest.param("stop", "hold", marks=pytest.mark.nightly("a further combination")),
+        pytest.param("stop", "programs", marks=pytest.mark.nightly("a further combination")),
+    ],
+)
 def test_agent_that_ends_during_a_start_releases_no_port_early(lab: PolicyLab, step: str, ending: str) -> None:
     host, name = lab.hosts[0], f"closed-{step}-{ending}"
     lab.enforce(ONLY_API)

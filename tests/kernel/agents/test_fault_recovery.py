@@ -196,6 +196,7 @@ def mixed() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.nightly("test_duplicate_peers.py has the main case")
 def test_duplicate_peer_name_is_refused_on_both_sides_and_retries_back_off(mixed: Lab) -> None:
     def connections_of(host: str) -> str:
         return mixed.run(host, "weave", "status", "connections").stdout

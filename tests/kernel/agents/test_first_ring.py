@@ -81,7 +81,7 @@ def test_hosts_that_are_all_cut_off_give_their_first_containers_different_addres
     ("old_hosts", "order"),
     [
         ("A", "ABC"),
-        ("B", "BAC"),
+        pytest.param("B", "BAC", marks=FURTHER),
         pytest.param("A", "BCA", marks=FURTHER),
         pytest.param("AB", "CBA", marks=FURTHER),
         pytest.param("BC", "ABC", marks=FURTHER),

@@ -83,6 +83,7 @@ def check_all_routes(world: World, host: str, expected: list[int]) -> list[str]:
     return [problem["kind"] for problem in get(world.path(host), "/report")[1]["Weavenet"]["Problems"]]
 
 
+@pytest.mark.nightly("a further transport")
 def test_network_on_the_sleeve_is_healthy_at_every_level(world: World) -> None:
     eventually_equal(lambda: get(world.path("A"), "/hosts")[1][1]["Transport"], "sleeve")
     assert check_all_routes(world, "A", HEALTHY) == []

@@ -65,6 +65,7 @@ def test_one_large_frame_among_small_ones_moves_the_link_to_the_sleeve(lab: Lab)
         eventually(lambda: reaches(lab, "A.a", target, "-s1300", "-Mdont"), "a large packet")
 
 
+@pytest.mark.nightly("a further fault of the path MTU")
 def test_a_download_completes_although_the_mtu_of_the_quiet_sleeve_has_shrunk(lab: Lab) -> None:
     target = address(lab, "B", "b")
     with rule(lab, "A", "udp dport 6784 drop", "inet"):

@@ -76,6 +76,7 @@ def test_recording_of_an_agent_run_replays_to_the_same_decisions(lab: Lab, direc
     assert f"identical: {len(steps)} events in " in out.getvalue()
 
 
+@pytest.mark.nightly("a further way in which a recording ends")
 def test_recording_of_a_killed_agent_replays_to_the_last_complete_record(lab: Lab, directory: Path) -> None:
     weave(lab, "stop")
     lab.launch("A")

@@ -116,6 +116,7 @@ def test_hosts_whose_link_addresses_are_not_admitted_use_vxlan(family: str) -> N
             launch(world, {"A": ("--host", own["A"]), "B": ("--host", own["B"], own["A"])})
 
 
+@pytest.mark.nightly("a further choice of addresses")
 def test_host_that_listens_on_an_address_which_its_peer_cannot_reach_uses_vxlan() -> None:
     with quiet_lab(lab_file(f"wnsa{os.getpid()}", "AB", launch=None, containers=("A.a", "B.b"))) as lab:
         World(lab).run("B", "ip", "address", "add", "192.0.2.2", "dev", "lo")

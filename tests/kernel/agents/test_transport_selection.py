@@ -141,7 +141,9 @@ def nat_text(launch: str = "") -> str:
     return lab_text(hosts, *consensus(3), *launch.split())
 
 
-@pytest.mark.parametrize("launch", ["", "--password wfvAwt7sj"])
+@pytest.mark.parametrize(
+    "launch", [pytest.param("", marks=pytest.mark.nightly("a variant without encryption")), "--password wfvAwt7sj"]
+)
 def test_hosts_behind_nat_communicate_through_a_public_relay(launch: str) -> None:
     with running_lab(nat_text(launch)) as lab:
         eventually(lambda: transport(lab, "A", "C") == transport(lab, "C", "B") == "sleeve", "the sleeve")
@@ -156,6 +158,7 @@ def test_hosts_behind_nat_communicate_through_a_public_relay(launch: str) -> Non
         eventually(lambda: reaches(lab, "A.a", address(lab, "B", "b")), "a path through the new NAT mappings")
 
 
+@pytest.mark.nightly("a further role of a relay")
 def test_relay_without_ipam_forwards_between_fastdp_and_sleeve() -> None:
     allocating = HostTable(launch=consensus(2))
     text = lab_text({"A": allocating, "B": {"launch": ["--ipalloc-range="]}, "C": allocating}, populated="AC")

@@ -68,6 +68,7 @@ def test_traffic_falls_back_to_tcp_while_udp_is_blocked_and_returns(line: Lab) -
     assert reaches(line, "A.a", far, "-s", "10000")
 
 
+@pytest.mark.nightly("a further property of the TCP fallback")
 def test_bulk_traffic_over_tcp_does_not_delay_control_messages(line: Lab) -> None:
     with no_udp(line):
         wait_for_transport(line, "stream")

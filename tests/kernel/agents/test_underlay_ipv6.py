@@ -56,6 +56,7 @@ def line() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.mark.nightly("a further topology")
 def test_frames_cross_ipv4_and_ipv6_underlay_hops(line: Lab) -> None:
     assert "fd00:6783::b" in connection_line(line, "A", "B")
     assert f"src {PREFERRED}" in line.run("A", "ip", "route", "get", "fd00:6783::b").stdout

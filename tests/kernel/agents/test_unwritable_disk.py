@@ -69,8 +69,15 @@ def remount(disk: Path, mode: str) -> None:
     eventually(lambda: subprocess.run(("mount", "-o", f"remount,{mode}", disk)).returncode == 0)
 
 
-@pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
-@pytest.mark.parametrize("fault", [errno.ENOSPC, errno.EROFS], ids=["full", "read-only"])
+@pytest.mark.parametrize(
+    ("fault", "is_killed"),
+    [
+        pytest.param(errno.ENOSPC, True, id="full-killed"),
+        pytest.param(errno.EROFS, False, id="read-only-stopped"),
+        pytest.param(errno.ENOSPC, False, marks=pytest.mark.nightly("a further combination"), id="full-stopped"),
+        pytest.param(errno.EROFS, True, marks=pytest.mark.nightly("a further combination"), id="read-only-killed"),
+    ],
+)
 def test_agent_starts_on_an_unwritable_disk_and_saves_once_it_is_writable(
     world: World, disk: Path, fault: int, is_killed: bool
 ) -> None:

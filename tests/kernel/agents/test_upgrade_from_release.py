@@ -158,6 +158,7 @@ def test_a_rolling_upgrade_loses_nothing(lab: Lab, old_weave: str, tmp_path: Pat
         eventually(lambda host=host, expected=expected: helper_modules(host) == expected, "no old process remains")
 
 
+@pytest.mark.nightly("a further kind of traffic during an upgrade")
 def test_non_ip_frames_keep_reaching_their_own_subnet_through_an_upgrade_and_back(
     lab: Lab, old_weave: str, tmp_path: Path
 ) -> None:

@@ -25,7 +25,7 @@ from tests.plain_switch.steps import (
     Talk,
 )
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.nightly("only the nightly twin test generates stories")
 SEEDS = range(1234, 1234 + STORIES_PER_ROUND)
 
 

@@ -15,6 +15,7 @@ from core.types import PeerName
 from sim import HostSpec, Scenario, Step, play
 from sim.actions import AllocateAddresses, Attach, ClaimAddress, CutPower, RemovePeers, Start
 
+pytestmark = pytest.mark.nightly("long simulations that test the checks, and not the product")
 HOSTS = (HostSpec("ann"), HostSpec("bob", ("ann",)))
 LOW, HIGH = "net:10.32.0.0/30", "net:10.32.0.4/30"
 

@@ -28,6 +28,7 @@ from sim.run import play
 from sim.scenario_file import load
 from tests.unit.sim.watched import THREE, A, B, C, SimulatedNetwork
 
+pytestmark = pytest.mark.nightly("long simulations that test the checks, and not the product")
 LINK_DOWN = DeleteKernelObject(A, "up web ethwe")
 
 
