@@ -24,7 +24,7 @@ UNWANTED = (
     *("config-*", "curses", "ensurepip", "idlelib", "pydoc_data", "site-packages/*", "test", "tkinter", "turtle*"),
     *("venv", "**/__pycache__", "*.orig"),
     *(f"lib-dynload/{name}.*" for name in ("_curses*", "*test*", "_tkinter", "_uuid", "readline", "xx*")),
-    *(f"lib-dynload/{name}.*" for name in ("_bz2", "_lzma", "_zstd")),
+    *(f"lib-dynload/{name}.*" for name in ("_bz2", "_lzma", "_remote_debugging", "_zstd")),
 )
 """The parts of the standard library that are for development, or need libraries that are not shipped."""
 ONLY_FOR_DEVELOPMENT = ("bzip2", "liblzma", "zstd")
