@@ -20,7 +20,7 @@ lazy from adapters.command import completion
 
 HOME = "usr/lib/weavenet"
 PREFIX = f"{HOME}/python"
-"""Not `HOME`: there, 0.18 has a link named lib/python3.15, and dpkg never replaces a link with a directory."""
+"""Not `HOME`: there, lib/python3.15 is a link since 0.18, and dpkg never replaces a link with a directory."""
 SITE = f"{PREFIX}/{interpreter.SITE}"
 SCRIPTS = ("preinst", "postinst", "prerm", "postrm")
 UPGRADE_CHECK = (
@@ -99,6 +99,10 @@ def fill(tree: Path, architecture: Architecture) -> None:
     interpreter.compile_modules(*packages, target=tree, prefix="/")
     _write(tree / HOME / "bin/weave", WEAVE, mode=0o755)
     (tree / HOME / "bin/python3").symlink_to(f"../python/{interpreter.PROGRAM}")
+    # A virtual environment ignores the user's packages in ~/.local, which would come before ours.
+    _write(tree / HOME / "pyvenv.cfg", f"home = /{PREFIX}/bin\ninclude-system-site-packages = false\n")
+    (tree / HOME / "lib").mkdir()
+    (tree / HOME / interpreter.LIBRARY).symlink_to(f"../python/{interpreter.LIBRARY}")
     (tree / "usr/bin").mkdir()
     (tree / "usr/bin/weave").symlink_to(f"/{HOME}/bin/weave")
     _add_system_files(tree)

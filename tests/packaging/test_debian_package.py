@@ -97,6 +97,8 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
     host("mkdir", "-p", "/var/lib/dpkg/info", "/var/lib/dpkg/updates", "/var/lib/apt/lists")
     host("cp", f"/{debian_root.INSTALLED}", "/var/lib/dpkg/status")
     assert host.try_run("sh", "-c", "command -v python3").stdout == ""
+    # With `pip install --user`, root has another project whose package has the name of ours.
+    host("install", "-D", "/dev/null", f"/root/.local/{interpreter.SITE}/adapters/__init__.py")
     apt(host, "install", first)
     host("weave", "launch", "--ipalloc-init", "consensus=1")
     address = host("weave", "expose")
