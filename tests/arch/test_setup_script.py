@@ -61,6 +61,19 @@ def test_a_system_for_which_nothing_can_be_fetched_is_refused(tmp_path: Path) ->
     assert f"python{VERSION} is not in PATH, and can be fetched only for Linux" in result.stderr
 
 
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_a_fetched_python_is_replaced_only_if_the_lock_has_changed(tmp_path: Path, is_outdated: bool) -> None:
+    write_program(tmp_path / "venv/bin/python", RECORDING_PYTHON)
+    (tmp_path / "venv/pyvenv.cfg").touch()
+    (tmp_path / "venv/interpreter").mkdir()
+    lock = "an earlier lock" if is_outdated else (SETUP.parent / "packaging/interpreter.lock").read_text()
+    (tmp_path / "venv/interpreter/interpreter.lock").write_text(lock)
+    # On this system, the attempt ends before any download.
+    write_program(tmp_path / "bin/uname", "echo Darwin arm64")
+    result = set_up(tmp_path)
+    assert (result.returncode, "can be fetched only" in result.stderr) == (int(is_outdated), is_outdated)
+
+
 def start_apt_get(root: Path, *args: str) -> subprocess.Popen[str]:
     """Run the script's function `apt_get`."""
     for directory in (
