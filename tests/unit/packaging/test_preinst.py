@@ -43,6 +43,11 @@ def test_an_upgrade_that_cannot_be_checked_is_refused(directory: Path) -> None:
     assert (result.returncode, "cannot check what the upgrade would cut off" in result.stderr) == (1, True)
 
 
+def test_undoing_a_failed_upgrade_is_not_checked(directory: Path) -> None:
+    result = run_preinst(directory, "abort-upgrade", {"package": CHECKS})
+    assert (result.returncode, result.stdout) == (0, "")
+
+
 def test_a_first_installation_leaves_the_check_to_the_command(directory: Path) -> None:
     result = run_preinst(directory, "install", {"system": TOO_OLD})
     assert (result.returncode, "'weave upgrade' checks it instead" in result.stdout) == (0, True)
