@@ -13,6 +13,7 @@ import pytest
 
 from adapters.agent.children import handover as children
 from datapath.sleeve import handover, process, stall_detection
+from tests.support.timeouts import TIMEOUT_S
 
 BEAT = "import os; from datapath.sleeve.control import Beat, encode; os.write(0, encode(Beat()))"
 BLOCK_IN_KERNEL = "os.posix_spawn('/bin/true', ['true'], {{}}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, '{}', 0, 0)])"
@@ -43,7 +44,7 @@ def test_hung_worker_is_killed_but_one_in_uninterruptible_sleep_is_not(
     sleeve.start("tap", 1)
     try:
         for _ in range(3000 if deaths else 20 * process.HUNG_CHECKS):
-            select.select([sleeve], [], [])
+            assert select.select([sleeve], [], [], TIMEOUT_S)[0], "the timer repeats"
             sleeve.read()
             if sleeve.deaths:
                 break
