@@ -9,7 +9,7 @@ root=/usr/local/lib/weavenet/$version
 
 fail() { echo "weave: $*" >&2; exit 1; }
 
-# wrap SCRIPT PROGRAM: write a script that runs a program of the image with the libraries of the image.
+# wrap SCRIPT COMMAND: write a script that runs a program of the image with the libraries of the image.
 # Its OpenSSL would look for the host's certificate authorities in /usr/ssl.
 wrap() {
     rm -f "$root.new/$1"
@@ -53,7 +53,8 @@ done
 libraries=lib/$(uname -m)-linux-gnu
 loader=$(echo "$root.new/$libraries"/ld-linux*)
 [ -x "$loader" ] || fail "$image is for another architecture; download weave-$version-$architecture.tar"
-wrap usr/bin/python3 "usr/bin/$(readlink "$root.new/usr/bin/python3")"
+# Without -s, the user's packages in ~/.local would come before ours.
+wrap usr/bin/python3 "usr/bin/$(readlink "$root.new/usr/bin/python3") -s"
 wrap tools/nft usr/sbin/nft
 mv "$root.new/usr/bin/weave" "$root.new/usr/bin/weave.py"
 install "$0" "$root.new/usr/bin/weave"

@@ -28,7 +28,7 @@ def python(tmp_path: Path) -> Path:
 
 
 def evaluate(python: Path, expression: str, **environment: str) -> str:
-    command = (python, "-c", f"import os, site; print({expression})")
+    command = (python, "-c", f"import os, sys; print({expression})")
     return subprocess.check_output(command, env=environment, text=True).strip()
 
 
@@ -36,3 +36,7 @@ def test_python_trusts_the_hosts_authorities_unless_the_user_names_others(python
     directory = "os.environ.get('SSL_CERT_DIR')"
     assert evaluate(python, directory) == "/etc/ssl/certs"
     assert evaluate(python, directory, SSL_CERT_DIR="/srv/authorities") == "/srv/authorities"
+
+
+def test_python_ignores_the_users_packages(python: Path) -> None:
+    assert evaluate(python, "sys.flags.no_user_site") == "1"
