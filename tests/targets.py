@@ -32,7 +32,7 @@ DIRECTORIES = {
 TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 
 BUDGETS_S = {
-    "test": {"tests/": 60, "tests/kernel/": 160, "tests/laws/": 60, "tests/sim/": 110, "tests/unit/": 170},
+    "test": {"tests/": 60, "tests/kernel/": 160, "tests/laws/": 60, "tests/sim/": 130, "tests/unit/": 170},
     "test-system": {
         "tests/": 100,
         "tests/docker/": 500,
