@@ -14,6 +14,7 @@ tried every 1.5 s, IPv4 first, up to four of each family.
 
 import asyncio
 import contextlib
+import encodings.idna  # noqa: F401  # the first lookup would load it, perhaps during an upgrade
 import errno
 import ipaddress
 import os

@@ -74,6 +74,7 @@ def test_daemons_import_nothing_after_their_start(lab: Lab, tmp_path: Path) -> N
 
 
 def use_network(lab: Lab) -> None:
+    run(lab, "A", "weave", "connect", lab.address("B", "A"))
     lab.attach("A", "a")
     address = lab.attach("B", "b").partition("/")[0]
     eventually(lambda: lab.run("A.a", "ping", "-c1", "-W1", "-s3000", address).returncode == 0)
