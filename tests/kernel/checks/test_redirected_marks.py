@@ -28,6 +28,6 @@ def test_failed_probe_counts_against_an_old_release(
     def refuse(_flags: int) -> None:
         raise OSError(errno.ENOSPC, "too many namespaces")
 
-    monkeypatch.setattr(redirected_marks, "unshare", refuse)
+    monkeypatch.setattr(os, "unshare", refuse)
     monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release=release))
     assert redirected_marks.clears_redirected_marks() is expected
