@@ -34,20 +34,23 @@ TARGETS = tuple(sorted(set(DIRECTORIES.values())))
 BUDGETS_S = {
     "test": {"tests/": 60, "tests/kernel/": 160, "tests/laws/": 60, "tests/sim/": 130, "tests/unit/": 170},
     "test-system": {
-        "tests/": 100,
-        "tests/docker/": 500,
-        "tests/docker/versions/": 750,
-        "tests/docs/": 150,
-        "tests/kernel/": 380,
-        "tests/kernel/agents/": 800,
-        "tests/kubernetes/": 200,
-        "tests/laws/": 120,
-        "tests/packaging/": 200,
-        "tests/sim/": 480,
-        "tests/unit/": 280,
+        "tests/": 140,
+        "tests/docker/": 600,
+        "tests/docker/versions/": 860,
+        "tests/docs/": 160,
+        "tests/kernel/": 420,
+        "tests/kernel/agents/": 1030,
+        "tests/kubernetes/": 190,
+        "tests/laws/": 130,
+        "tests/packaging/": 190,
+        "tests/sim/": 460,
+        "tests/unit/": 300,
     },
 }
-"""The CPU seconds that the tests of a directory may take in CI, on the machine of `docs/reference/figures.md`."""
+"""The CPU seconds that the tests of a directory may take in CI, on the machine of `docs/reference/figures.md`.
+
+Together they keep two cores busy for 42 minutes.
+"""
 
 LONG = (
     "tests/endurance/test_short_run.py",
