@@ -6,6 +6,7 @@ This module uses only the standard library.
 """
 
 import errno
+import glob  # noqa: F401  # `Path.glob` would load it in a running proxy
 import os
 from pathlib import Path
 
