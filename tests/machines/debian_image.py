@@ -17,8 +17,9 @@ from tests.support import download_cache as cache
 
 PACKAGES = (
     *("apparmor", "dbus", "libpam-systemd", "systemd-timesyncd", "ifupdown", "openssh-server"),
-    *("busybox-static", "curl", "docker.io", "iproute2", "nftables", "tcpdump"),
+    *("busybox-static", "curl", "docker.io", "iproute2", "libsqlite3-0", "nftables", "tcpdump"),
 )
+"""A guest reaches no mirror, so these include the dependencies of our package."""
 KERNELS = {AMD64: "linux-image-amd64", ARM64: "linux-image-cloud-arm64"}
 """The cloud kernel has far fewer modules to unpack under emulation."""
 WITH_EMULATOR = """
