@@ -214,7 +214,6 @@ def _connections(docker: Proxied) -> int:
     return sum(path in line and line.split()[-1] != "0" for line in lines)
 
 
-@pytest.mark.nightly("further launch options")
 def test_inspect_hostname_multicast_hosts_and_tls_options_take_effect(docker: Proxied, tmp_path: Path) -> None:
     files = docker.tls_options
     docker.weave("stop")

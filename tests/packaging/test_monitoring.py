@@ -135,7 +135,6 @@ def panels(kind: str = "") -> list[str]:
     return expressions
 
 
-@pytest.mark.nightly("it downloads Prometheus")
 def test_each_alert_fires_only_for_its_own_condition(programs: Path, tmp_path: Path) -> None:
     assert [alert["alert"] for alert in ALERTS] == list(FAULTS)
     cases = []

@@ -30,7 +30,6 @@ def exposed() -> Iterator[Host]:
     host.remove()
 
 
-@pytest.mark.nightly("a further fault of the path MTU")
 def test_hosts_join_and_carry_frames_by_tcp_behind_a_path_mtu_black_hole() -> None:
     with quiet_lab(lab_file(f"wnbh{os.getpid()}", "AB", launch=None, containers=("A.a", "B.b"))) as lab:
         world = World(lab)

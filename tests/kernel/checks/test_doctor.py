@@ -135,7 +135,6 @@ def test_killed_agent_is_the_only_error_until_it_is_stopped(lab: Lab) -> None:
         run_on_a(lab, "weave", "reset", "--force")
 
 
-@pytest.mark.nightly("the doctor's advice, which unit tests also check")
 def test_closed_port_is_an_error_until_the_host_connects_outwards(lab: Lab) -> None:
     rule = ("INPUT", "-p", "tcp", "--dport", "6783", "-j", "DROP")
     with ExitStack() as stack:
@@ -151,7 +150,6 @@ def test_closed_port_is_an_error_until_the_host_connects_outwards(lab: Lab) -> N
         assert "blocks TCP 6783" in finding_text(lab, "firewall", WARNING)
 
 
-@pytest.mark.nightly("the doctor's advice, which unit tests also check")
 def test_doctor_blames_a_firewall_for_no_route_to_a_pingable_host(lab: Lab) -> None:
     reject = ("iptables", "-A", "INPUT", "-p", "tcp", "-j", "REJECT", "--reject-with", "icmp-host-prohibited")
     assert lab.run("B", *reject).returncode == 0
