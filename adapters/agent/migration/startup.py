@@ -44,7 +44,7 @@ class MigrationKernel:
 
 
 class Migration:
-    """What remains to be done once the agent runs."""
+    """What remains to be done once the agent runs. A dataclass would load `Switch` for its annotation."""
 
     def __init__(self, kernel: MigrationKernel, switch: Switch | None = None) -> None:
         """`switch` is None unless this is a node of a cluster that is being migrated."""
@@ -83,6 +83,7 @@ def await_migration(
     """
     config = replace(settings.config, runs_gateway=gateway_socket(settings.data).parent.exists())
     settings, switch = replace(settings, config=config), None
+    # Other hosts skip the call, so that they do not load the code for Kubernetes.
     if settings.of(KubernetesOptions) is not None:
         settings, switch = await_switch(settings, kernel.load_node(), preload)
     await_import(settings, preload)

@@ -1,4 +1,4 @@
-"""Keeps the unused parts of aiohttp and pyroute2 out of the agent, which saves 8 MiB and a tenth of its start-up time.
+"""Keeps the unused parts of aiohttp and pyroute2 out of the agent, which saves 8 MiB.
 
 The `__init__.py` of each imports the whole library, including an HTTP client, Wi-Fi and a database. All other imports
 stay eager: PyNaCl breaks if its own are lazy, and an import in a running agent may find the files of another version.
