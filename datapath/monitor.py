@@ -69,8 +69,8 @@ XFRM_GROUPS = 1 << 2 | 1 << 3
 negotiate keys."""
 XFRM_CHANGES = (0x11, 0x13, 0x14, 0x1C, 0x1D)
 """DELSA, NEWPOLICY, DELPOLICY, FLUSHSA and FLUSHPOLICY. Those of other IPsec software only cause a needless dump."""
-NFT_DELETIONS = tuple(10 << 8 | number for number in (2, 5, 8, 11, 14))
-"""Deletion of a table, chain, rule, set or element. Source: linux/netfilter/nf_tables.h."""
+NFT_CHANGES = tuple(10 << 8 | number for number in (0, 2, 3, 5, 6, 8, 11, 14))
+"""A new or deleted table, chain or rule, or a deleted set or element. Source: linux/netfilter/nf_tables.h."""
 NFT_NEW_CHAIN = 10 << 8 | 3
 """A new chain, or a new policy of an existing one."""
 NFT_DELETED_RULE = 10 << 8 | 8
@@ -91,7 +91,7 @@ class Monitor:
     - Our bridge or the overlay port has got an address.
     - Our bridge has got a tc filter, or has lost one or a qdisc. Its programs may no longer block IPv6.
     - IP forwarding was disabled on the host, or `rp_filter` on the host or our bridge.
-    - Something was deleted from one of `OUR_TABLES`, or our routing rule was deleted.
+    - One of `OUR_TABLES` has changed, other than by a new element, or our routing rule was deleted.
     - The FORWARD chain of iptables-nft has a new policy, or has lost a rule.
     - An IPsec policy or SA was deleted.
     - An IPsec policy was added. The new policy may require encryption of packets that bypass the IP stack
@@ -251,9 +251,9 @@ def _properties(link: Interface) -> LinkProperties:
 
 
 def _is_ours_in_nftables(kind: int, body: bytes) -> bool:
-    """Return whether something was deleted from our tables, or iptables' chain FORWARD may drop more than before."""
+    """Return whether one of our tables has changed, or iptables' chain FORWARD may drop more than before."""
     table = text_of(body, NFT_TABLE)
     if table != FOREIGN_TABLE:
-        return kind in NFT_DELETIONS and table in OUR_TABLES
+        return kind in NFT_CHANGES and table in OUR_TABLES
     attribute = {NFT_NEW_CHAIN: NFT_CHAIN_NAME, NFT_DELETED_RULE: NFT_CHAIN_OF_RULE}.get(kind)
     return attribute is not None and text_of(body, attribute) == CHAIN

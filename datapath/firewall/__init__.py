@@ -1,5 +1,7 @@
 """Netfilter: nftables tables, iptables rules, NAT and conntrack.
 
+Each feature builds a `table.Table`, and `writer` applies it. `hooks` lists where the chains run.
+
 The tables drop the following traffic:
 
 - `weave-agent-ports`: Traffic to the agents' ports from containers, and without a password from users other than root.

@@ -9,11 +9,11 @@ overlay network. It redirects their queries to an address of the host.
 """
 
 import functools
-from collections.abc import Iterator
 
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER, DNS_SERVER_HOST_PORT, OTHER_DOCKER_BRIDGES
-from datapath.firewall import nftables
-from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall import hooks, writer
+from datapath.firewall.expressions import destination, device, source
+from datapath.firewall.table import Chain, Table
 
 FAMILY, TABLE = "inet", "weave-names"
 CLOSED_PORT = 4
@@ -24,7 +24,6 @@ class RedirectTable:
     """Manages the table. Calls must not overlap."""
 
     def __init__(self) -> None:
-        self._cache: NftablesCache | None = None
         self._alarm = ""
 
     def is_supported(self) -> bool:
@@ -47,44 +46,31 @@ class RedirectTable:
         if not self.is_supported():
             return
         try:
-            self._write("\n".join(_chains(hosts, docker_bridge, docker_host)))
+            table = _table(hosts, docker_bridge, docker_host)
+            if not table.chains:
+                remove()
+            elif not writer.is_installed(table):
+                writer.apply(table)
         except OSError as error:
             effect = "DNS queries to this host's addresses may go unanswered"
             self._alarm = f"cannot write the nftables table {TABLE}, so {effect}: {error.strerror}"
             raise
         self._alarm = ""
 
-    def _write(self, chains: str) -> None:
-        self._cache = self._cache or NftablesCache()
-        if self._cache.recall(_unknown_chains, TABLE) == chains:
-            return
-        table = f"table {FAMILY} {TABLE}"
-        if chains:
-            nftables.define_table(FAMILY, TABLE, f"add {table}\ndelete {table}\n{table} {{\n{chains}\n}}\n")
-        elif not nftables.remove_table(FAMILY, TABLE):
-            return
-        self._cache.replaced(chains, TABLE)
-
 
 def remove() -> None:
     """Remove the table, if there is one. Raises: OSError."""
-    nftables.remove_table(FAMILY, TABLE)
-
-
-def _unknown_chains() -> str | None:
-    """Return an empty string if there is no table, or None if another process has written or changed it."""
-    return "" if nftables.list_table(FAMILY, TABLE) is None else None
+    writer.remove(FAMILY, TABLE)
 
 
 @functools.cache
 def _is_supported() -> bool:
     """Raises: OSError, which is not cached."""
-    chains = "\n".join(_chains((DNS_SERVER,), "lo", DNS_SERVER))
-    return nftables.is_supported(f"table {FAMILY} {TABLE} {{\n{chains}\n}}\n")
+    return writer.is_supported(_table((DNS_SERVER,), "lo", DNS_SERVER))
 
 
-def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Iterator[str]:
-    """Yield the lines that define the chains.
+def _table(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Table:
+    """Return the table, with those of its chains that are needed.
 
     input        Rewrites destination port 53 to our port, after all other rules.
     output       Rewrites our source port back to 53, before all other rules. Firewalls and conntrack therefore see
@@ -94,19 +80,18 @@ def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Ite
                  host's own address instead. If the container has other DNS servers too, DNAT sends the query to a
                  closed port, so that the container fails over to those servers at once.
     """
-    listeners = [("ip6" if ":" in host else "ip", host, protocol) for host in hosts for protocol in ("udp", "tcp")]
-    if listeners:
-        yield "chain input { type filter hook input priority 1000;"
-        for ip, host, protocol in listeners:
-            yield f"{ip} daddr {host} {protocol} dport 53 {protocol} dport set {DNS_SERVER_HOST_PORT}"
-        yield "}\nchain output { type filter hook output priority -1000;"
-        for ip, host, protocol in listeners:
-            yield f"{ip} saddr {host} {protocol} sport {DNS_SERVER_HOST_PORT} {protocol} sport set 53"
-        yield "}"
+    chains = []
+    if hosts:
+        listeners, port = [(host, protocol) for host in hosts for protocol in ("udp", "tcp")], DNS_SERVER_HOST_PORT
+        queries = (f"{destination(host)} {name} dport 53 {name} dport set {port}" for host, name in listeners)
+        responses = (f"{source(host)} {name} sport {port} {name} sport set 53" for host, name in listeners)
+        chains.append(Chain("input", tuple(queries), hooks.NAMES_INPUT))
+        chains.append(Chain("output", tuple(responses), hooks.NAMES_OUTPUT))
     if docker_host:
-        yield "chain prerouting { type nat hook prerouting priority -120;"
-        for bridge in (docker_bridge, *OTHER_DOCKER_BRIDGES):
-            query = f'iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport 53'
-            yield f"ip daddr {DNS_SERVER} {query} dnat ip to {docker_host}"
-            yield f"ip daddr {DNS_NO_RECURSION_ADDRESS} {query} dnat ip to {docker_host}:{CLOSED_PORT}"
-        yield "}"
+        rules = []
+        for bridge in (device(docker_bridge), *(f'"{pattern}"' for pattern in OTHER_DOCKER_BRIDGES)):
+            query = f"iifname {bridge} meta l4proto {{ tcp, udp }} th dport 53"
+            rules.append(f"ip daddr {DNS_SERVER} {query} dnat ip to {docker_host}")
+            rules.append(f"ip daddr {DNS_NO_RECURSION_ADDRESS} {query} dnat ip to {docker_host}:{CLOSED_PORT}")
+        chains.append(Chain("prerouting", tuple(rules), hooks.NAMES_DNAT))
+    return Table(TABLE, tuple(chains))

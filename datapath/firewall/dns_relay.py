@@ -41,6 +41,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from core.defaults import DNS_PORT, DNS_RELAY_SOURCE, DOCKER_DNS_SERVER
+from datapath.firewall import hooks
 from datapath.firewall.nftables_netlink import FAMILIES, NFT_TABLE, NFTABLES, delete_table, transaction
 from datapath.netlink import client
 from datapath.netns import is_own, opened, run_in
@@ -54,7 +55,6 @@ OWNER, DYNAMIC, APPEND, NESTED = 0x2, 0x20, 0x800, 0x8000
 GET_FLOW, DELETE_FLOW = 0x101, 0x102
 OUTPUT, DROP, ACCEPT, IPV4_ADDRESS_TYPE = 3, 0, 1, 7
 CT_STATE, UNTRACKED = 0, struct.pack("=I", 1 << 6)
-RAW_PRIORITY, BEFORE_DOCKER_PRIORITY = -300, -101
 VERDICT, REGISTER, PORT_REGISTER = 0, 1, 2
 ICMP, TCP, UDP = b"\x01", b"\x06", b"\x11"
 NETWORK, TRANSPORT = 1, 2
@@ -77,8 +77,7 @@ class Chain(NamedTuple):
     """A base chain at the output hook, with its encoded rules."""
 
     name: str
-    kind: str
-    priority: int
+    hook: hooks.Hook
     rules: list[bytes]
 
 
@@ -182,8 +181,8 @@ def _table(name: str, chains: list[Chain], flags: int) -> bytes:
         (NEW_SET, _attributes({1: name, 2: CLOSED, 3: DYNAMIC, 4: IPV4_ADDRESS_TYPE, 5: len(RELAY), 10: 1})),
     ]
     for chain in chains:
-        hook = _nested(4, _attributes({1: OUTPUT, 2: chain.priority}))
-        messages.append((NEW_CHAIN, _attributes({1: name, 3: chain.name, 7: chain.kind}) + hook))
+        hook = _nested(4, _attributes({1: OUTPUT, 2: chain.hook.priority}))
+        messages.append((NEW_CHAIN, _attributes({1: name, 3: chain.name, 7: chain.hook.kind}) + hook))
         messages += [(NEW_RULE, _attributes({1: name, 2: chain.name}) + _nested(4, rule)) for rule in chain.rules]
     return b"".join(
         client.message(NFTABLES | kind, client.REQUEST | client.CREATE | APPEND, _header() + body)
@@ -208,7 +207,7 @@ def _rewriting_chains(address: bytes, udp_port: bytes, tcp_port: bytes, seal: li
         response = _is(SOURCE, RELAY) + _is(PROTOCOL, protocol) + _is(SOURCE_PORT, port)
         rules.append(_is_query(address, protocol) + notrack + to_relay + _set(DESTINATION_PORT, port))
         rules.append(response + notrack + from_address + _set(SOURCE_PORT, PORT_53))
-    return [Chain("output", "route", RAW_PRIORITY, rules)]
+    return [Chain("output", hooks.DNS_REWRITE, rules)]
 
 
 def _dnat_chains(address: bytes, udp_port: bytes, tcp_port: bytes, seal: list[bytes]) -> list[Chain]:
@@ -217,8 +216,8 @@ def _dnat_chains(address: bytes, udp_port: bytes, tcp_port: bytes, seal: list[by
     for protocol, port in ((UDP, udp_port), (TCP, tcp_port)):
         rules.append(_is_query(address, protocol) + _constant(RELAY) + _constant(port, PORT_REGISTER) + dnat)
     return [
-        Chain("output", "filter", RAW_PRIORITY, [*_close_if_refused(address, udp_port, tcp_port), *seal]),
-        Chain("divert", "nat", BEFORE_DOCKER_PRIORITY, rules),
+        Chain("output", hooks.DNS_REFUSALS, [*_close_if_refused(address, udp_port, tcp_port), *seal]),
+        Chain("divert", hooks.DNS_DNAT, rules),
     ]
 
 

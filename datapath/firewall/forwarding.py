@@ -10,40 +10,22 @@ recorded in a sysctl, which survives a flush of the ruleset and ends at a reboot
 """
 
 import socket
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
 
 from core.kernel.nat_objects import NatRules
-from datapath.firewall import nftables, private_sources
-from datapath.firewall.expressions import IS_NOT_TRANSLATED, Json, ip_field, match_device
-from datapath.firewall.nftables import Command, match
-from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall import hooks, writer
+from datapath.firewall.expressions import DROP, IS_NEW, IS_NOT_TRANSLATED, PROTOCOLS, device, range_set
+from datapath.firewall.table import Chain, Table
 from datapath.netlink import interfaces
 
 FAMILY, TABLE = "inet", "weave-forwarding"
-PRIORITY = -10
 SWITCHES = {4: Path("/proc/sys/net/ipv4/ip_forward"), 6: Path("/proc/sys/net/ipv6/conf/all/forwarding")}
 IPV6_CONF = Path("/proc/sys/net/ipv6/conf")
 RECORD = Path("/proc/sys/net/ipv4/conf/lo/tag")
 """The kernel only stores this number. Source: Documentation/networking/ip-sysctl.rst."""
 RECORD_BASE = int.from_bytes(b"we", "big") << 8
 RECORD_BITS = {4: 1, 6: 2}
-UPLINKS = "uplinks"
-OVERLAY, BRIDGED = "to ", "bridged by "
-"""The prefixes of the rule comments that end with a device name."""
-
-
-class _Table(NamedTuple):
-    """What the table enforces."""
-
-    versions: tuple[int, ...]
-    uplinks: tuple[str, ...]
-    bridges: tuple[str, ...]
-    """The uplinks that are bridges. With br_netfilter, their guests' frames pass `forward` without being routed."""
-    overlay: str
-    """Our bridge, to which `datapath.firewall.nat` decides what passes."""
-    sources: tuple[str, ...]
 
 
 def is_on(version: int) -> bool:
@@ -59,17 +41,17 @@ def ensure(versions: Iterable[int], nat_rules: NatRules) -> None:
         bits = sum(RECORD_BITS[version] for version in {*_turned_on_by_us(), *missing})
         RECORD.write_text(str(RECORD_BASE | bits), encoding="ascii")
     if (wanted := _wanted(nat_rules)) is not None:
-        nftables.define_table(FAMILY, TABLE, _script(wanted))
+        writer.apply(wanted)
     for version in missing:
         _turn_on(version)
 
 
-def is_intact(versions: Iterable[int], nat_rules: NatRules, rules: NftablesCache | None) -> bool:
+def is_intact(versions: Iterable[int], nat_rules: NatRules) -> bool:
     """Return whether `ensure` has nothing to do. Raises: OSError."""
     if not all(map(is_on, versions)):
         return False
     wanted = _wanted(nat_rules)
-    return wanted is None or wanted == (_read() if rules is None else rules.recall(_read, TABLE))
+    return wanted is None or writer.is_installed(wanted)
 
 
 def remove() -> bool:
@@ -77,7 +59,7 @@ def remove() -> bool:
 
     Raises: OSError.
     """
-    return nftables.remove_table(FAMILY, TABLE)
+    return writer.remove(FAMILY, TABLE)
 
 
 def _turn_on(version: int) -> None:
@@ -96,57 +78,18 @@ def _turned_on_by_us() -> tuple[int, ...]:
     return tuple(version for version, bit in RECORD_BITS.items() if is_ours and record & bit)
 
 
-def _wanted(nat_rules: NatRules) -> _Table | None:
+def _wanted(nat_rules: NatRules) -> Table | None:
     if not (versions := _turned_on_by_us()):
         return None
     indices = interfaces.with_default_route([index for index, _ in socket.if_nameindex()])
     uplinks = sorted(filter(None, map(interfaces.find_by_index, indices)), key=lambda link: link.name)
-    bridges = tuple(link.name for link in uplinks if link.kind == "bridge")
-    return _Table(versions, tuple(link.name for link in uplinks), bridges, nat_rules.bridge, nat_rules.sources)
-
-
-def _script(wanted: _Table) -> list[Command]:
-    """Return the commands that replace the table."""
-    table = {"table": {"family": FAMILY, "name": TABLE}}
-    uplinks = {"name": UPLINKS, "type": "ifname", **({"elem": list(wanted.uplinks)} if wanted.uplinks else {})}
-    return [
-        *({verb: table} for verb in ("add", "delete", "add")),
-        *(_add("set", fields) for fields in (uplinks, *private_sources.sets(wanted.sources))),
-        _add("chain", {"name": "forward", "type": "filter", "hook": "forward", "prio": PRIORITY}),
-        *(_add("rule", {"chain": "forward", "comment": comment, "expr": rule}) for comment, rule in _rules(wanted)),
-    ]
-
-
-def _rules(wanted: _Table) -> Iterator[tuple[str, list[Json]]]:
-    """Yield the comment and the expressions of each rule."""
-    accept = {"accept": None}
-    yield OVERLAY + wanted.overlay, [match_device("oifname", wanted.overlay), accept]
-    for name in wanted.bridges:
-        yield BRIDGED + name, [match_device("iifname", name), match_device("oifname", name), accept]
+    rules = [f"oifname {device(nat_rules.bridge)} accept"]
+    # With br_netfilter, the frames of a bridge's guests pass `forward` without being routed.
+    rules += [f"iifname {device(it.name)} oifname {device(it.name)} accept" for it in uplinks if it.kind == "bridge"]
     # At boot, the default route may come later than the agent.
-    from_uplink = [match({"meta": {"key": "iifname"}}, f"@{UPLINKS}")] if wanted.uplinks else []
-    for version in wanted.versions:
-        to_private = match(ip_field("daddr", version), f"@{private_sources.SETS[version]}")
-        is_intrusion = [
-            private_sources.IS_NEW,
-            *from_uplink,
-            IS_NOT_TRANSLATED,
-            private_sources.is_from_stranger(version),
-        ]
-        yield str(version), [*is_intrusion, to_private, {"counter": {"packets": 0, "bytes": 0}}, {"drop": None}]
-
-
-def _add(kind: str, fields: Json) -> Command:
-    return {"add": {kind: {"family": FAMILY, "table": TABLE, **fields}}}
-
-
-def _read() -> _Table | None:
-    items = nftables.list_table(FAMILY, TABLE)
-    if items is None:
-        return None
-    comments = [item["rule"].get("comment", "") for item in items if "rule" in item]
-    uplinks = next((item["set"].get("elem", ()) for item in items if item.get("set", {}).get("name") == UPLINKS), ())
-    versions = tuple(int(text) for text in comments if text.isdecimal())
-    bridges = tuple(text.removeprefix(BRIDGED) for text in comments if text.startswith(BRIDGED))
-    overlay = next((text.removeprefix(OVERLAY) for text in comments if text.startswith(OVERLAY)), "")
-    return _Table(versions, tuple(sorted(map(str, uplinks))), bridges, overlay, private_sources.parse(items))
+    from_uplink = f"iifname {{ {', '.join(device(it.name) for it in uplinks)} }} " if uplinks else ""
+    for version in versions:
+        ranges = range_set("", version, nat_rules.sources).elements
+        ip, private = PROTOCOLS[version], f"{{ {', '.join(ranges)} }}"
+        rules.append(f"{IS_NEW} {from_uplink}{IS_NOT_TRANSLATED} {ip} saddr != {private} {ip} daddr {private} {DROP}")
+    return Table(TABLE, (Chain("forward", tuple(rules), hooks.FORWARDING),))

@@ -22,32 +22,32 @@ Connections between the overlay and Docker's bridges need DNAT in both direction
 
 import ipaddress
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from core.kernel.nat_objects import NatRules
-from datapath.firewall import overlay_firewall, private_sources
+from datapath.firewall import overlay_firewall
 from datapath.firewall.expressions import (
+    DROP,
+    IS_NEW,
     IS_NOT_TRANSLATED,
     IS_TRANSLATED,
-    Json,
-    ip_field,
-    match_address,
-    match_device,
+    PROTOCOLS,
+    destination,
+    device,
+    device_set,
+    parse_ranges,
     range_set,
+    source,
 )
-from datapath.firewall.nftables import match
-from datapath.firewall.private_sources import IS_NEW
+from datapath.firewall.table import Set
+from datapath.firewall.writer import Listing
 from datapath.netlink import bridge_addresses, bridge_pairs, interfaces
 
 CHAIN, EXPORTS = "guard", "exports"
 GUARDED, UNEXPOSED = "guarded", "unexposed"
 """The sets of the fields of `NatRules` with these names. The IP version follows."""
-VERSIONS, FIELDS = (4, 6), ("saddr", "daddr")
-BY_HAND = "opened by hand: "
-"""The prefix of the rule comments that end with a subnet of `Devices.opened`."""
 DOCKER_SET, DOCKER_NAME = "docker-bridges", re.compile(r"docker_gwbridge|br-[0-9a-f]{12}")
-DISCOVERY = {"set": ["nd-neighbor-solicit", "nd-neighbor-advert"]}
 
 
 class Devices(NamedTuple):
@@ -88,58 +88,52 @@ def needs_prerouting(rules: NatRules) -> bool:
     return is_needed(rules) and overlay_firewall.can_match_source()
 
 
-def sets(desired: NatRules, devices: Devices) -> Iterator[Json]:
-    """Yield the fields of each set."""
+def sets(desired: NatRules, devices: Devices) -> Iterator[Set]:
+    """Yield the sets."""
     if devices.docker_bridges:
-        yield {"name": DOCKER_SET, "type": "ifname", "elem": list(devices.docker_bridges)}
-    for name, cidrs in ((GUARDED, desired.guarded), (UNEXPOSED, desired.unexposed)) if is_needed(desired) else ():
-        ranges = [f"{subnet[0]}-{subnet[-1]}" for subnet in map(ipaddress.ip_network, cidrs)]
-        yield from (range_set(f"{name}{version}", version, ranges) for version in VERSIONS)
-
-
-def rules(desired: NatRules, devices: Devices, drop: tuple[Json, ...]) -> Iterator[tuple[str, str, tuple[Json, ...]]]:
-    """Yield the chain, comment and expressions of each rule. Raises: OSError."""
-    is_new = (match_device("iifname", desired.bridge), IS_NEW)
-    if devices.docker_bridges:
-        for direction, ours, theirs in (("to", "iifname", "oifname"), ("from", "oifname", "iifname")):
-            crosses = (match_device(ours, desired.bridge), IS_NEW, match_device(theirs, f"@{DOCKER_SET}"))
-            yield "forward", f"{direction} the bridges of Docker", (*crosses, IS_NOT_TRANSLATED, *drop)
+        yield device_set(DOCKER_SET, devices.docker_bridges)
     if not is_needed(desired):
         return
-    jump, back = {"jump": {"target": CHAIN}}, {"return": None}
-    is_discovery = match({"payload": {"protocol": "icmpv6", "field": "type"}}, DISCOVERY)
-    yield "input", "neighbour discovery", (*is_new, is_discovery, {"accept": None})
-    yield "input", "to this host", (*is_new, jump)
-    yield "forward", "to other networks", (*is_new, match_device("oifname", desired.bridge, "!="), jump)
+    for name, cidrs in ((GUARDED, desired.guarded), (UNEXPOSED, desired.unexposed)):
+        ranges = [f"{subnet[0]}-{subnet[-1]}" for subnet in map(ipaddress.ip_network, cidrs)]
+        yield from (range_set(f"{name}{version}", version, ranges) for version in PROTOCOLS)
+
+
+def rules(desired: NatRules, devices: Devices) -> Iterator[tuple[str, str]]:
+    """Yield the chain and text of each rule. Raises: OSError."""
+    bridge = device(desired.bridge)
+    if devices.docker_bridges:
+        for ours, theirs in (("iifname", "oifname"), ("oifname", "iifname")):
+            yield "forward", f"{ours} {bridge} {IS_NEW} {theirs} @{DOCKER_SET} {IS_NOT_TRANSLATED} {DROP}"
+    if not is_needed(desired):
+        return
+    is_new = f"iifname {bridge} {IS_NEW}"
+    yield "input", f"{is_new} icmpv6 type {{ nd-neighbor-solicit, nd-neighbor-advert }} accept"
+    yield "input", f"{is_new} jump {CHAIN}"
+    yield "forward", f"{is_new} oifname != {bridge} jump {CHAIN}"
     if needs_prerouting(desired):
-        to_host = match({"fib": {"result": "type", "flags": ["daddr"]}}, "local")
-        for cidr in (cidr for cidr in desired.closed if cidr not in desired.guarded):
-            yield from ((EXPORTS, f"{it} serves {cidr}", (match_address(it, cidr), {"accept": None})) for it in FIELDS)
-        yield from ((chain, "to this host", (*is_new, to_host, jump)) for chain in (EXPORTS, "prerouting"))
-        yield CHAIN, "services", (IS_TRANSLATED, back)
+        for cidr in desired.closed:
+            if cidr not in desired.guarded:
+                yield EXPORTS, f"{source(cidr)} accept"
+                yield EXPORTS, f"{destination(cidr)} accept"
+        yield from ((chain, f"{is_new} fib daddr type local jump {CHAIN}") for chain in (EXPORTS, "prerouting"))
+        yield CHAIN, f"{IS_TRANSLATED} return"
     else:
-        yield "forward", "to published ports", (*is_new, IS_TRANSLATED, jump)
+        yield "forward", f"{is_new} {IS_TRANSLATED} jump {CHAIN}"
     for cidr in devices.opened:
-        yield CHAIN, BY_HAND + cidr, (match_address("saddr", cidr), back)
+        yield CHAIN, f"{source(cidr)} return"
     for name in (GUARDED,) if devices.is_unexposed_open else (GUARDED, UNEXPOSED):
-        for version in VERSIONS:
-            for field in FIELDS:
-                yield CHAIN, f"{field} {name}{version}", (match(ip_field(field, version), f"@{name}{version}"), *drop)
+        for version, ip in PROTOCOLS.items():
+            yield from ((CHAIN, f"{ip} {field} @{name}{version} {DROP}") for field in ("saddr", "daddr"))
 
 
-def parse_subnets(items: Iterable[Json], name: str) -> tuple[str, ...]:
-    """Return the sorted subnets of `GUARDED` or `UNEXPOSED`, given the listing of the table."""
-    elements = _elements(items, [f"{name}{version}" for version in VERSIONS])
-    ranges = (map(ipaddress.ip_address, text.split("-")) for text in map(private_sources.range_of, elements) if text)
-    return tuple(sorted(str(subnet) for ends in ranges for subnet in ipaddress.summarize_address_range(*ends)))
+def parse_subnets(listing: Listing, name: str) -> tuple[str, ...]:
+    """Return the sorted subnets of `GUARDED` or `UNEXPOSED`."""
+    ranges = parse_ranges(listing.elements(*(f"{name}{version}" for version in PROTOCOLS)))
+    ends = (map(ipaddress.ip_address, text.split("-")) for text in ranges)
+    return tuple(sorted(str(subnet) for pair in ends for subnet in ipaddress.summarize_address_range(*pair)))
 
 
-def parse_devices(observed: NatRules, items: Iterable[Json], comments: Sequence[str]) -> Devices:
-    """Return the state for which the table was written, given its listing and the comments of its rules."""
-    is_open = bool(observed.unexposed) and not any(UNEXPOSED in text for text in comments)
-    opened = tuple(cidr for cidr in observed.guarded if BY_HAND + cidr in comments)
-    return Devices(is_open, opened, tuple(sorted(map(str, _elements(items, [DOCKER_SET])))))
-
-
-def _elements(items: Iterable[Json], names: Sequence[str]) -> Iterator[object]:
-    return (it for item in items if item.get("set", {}).get("name") in names for it in item["set"].get("elem", ()))
+def has_docker_bridges(listing: Listing, devices: Devices) -> bool:
+    """Return whether the table lists exactly the present bridges of Docker."""
+    return tuple(sorted(map(str, listing.elements(DOCKER_SET)))) == devices.docker_bridges

@@ -7,6 +7,8 @@ must therefore add `guard_rules` to its nftables table before it turns the sysct
 
 from pathlib import Path
 
+from datapath.firewall.expressions import device
+
 SUBNET = "127.0.0.0/8"
 SKIP_IPV6 = "ip6 daddr ::1 accept"
 """IPv6 has no `route_localnet`. Clients of `localhost` that are refused at ::1 try 127.0.0.1 next."""
@@ -15,15 +17,15 @@ SETTING = "/proc/sys/net/ipv4/conf/{}/route_localnet"
 
 def masquerade_rule(bridge: str) -> str:
     """Return the `postrouting` rule that masquerades loopback clients, so that containers can reply."""
-    return f'oifname "{bridge}" ip saddr {SUBNET} masquerade'
+    return f"oifname {device(bridge)} ip saddr {SUBNET} masquerade"
 
 
 def guard_rules(bridge: str) -> tuple[str, ...]:
     """Return the `input` rules that drop loopback addresses on the bridge, except in replies to DNAT connections."""
     return (
-        f'iifname "{bridge}" ct status dnat ct direction reply accept',
-        f'iifname "{bridge}" ip daddr {SUBNET} drop',
-        f'iifname "{bridge}" ip saddr {SUBNET} drop',
+        f"iifname {device(bridge)} ct status dnat ct direction reply accept",
+        f"iifname {device(bridge)} ip daddr {SUBNET} drop",
+        f"iifname {device(bridge)} ip saddr {SUBNET} drop",
     )
 
 

@@ -8,39 +8,24 @@ from the table of `weave service`, which the agent overwrites from the replicate
 """
 
 import errno
-from collections.abc import Iterator
-from dataclasses import dataclass
+from typing import NamedTuple
 
 from core.kernel.nat_objects import Listener
-from datapath.firewall import dnat_load_balancing, loopback, nftables
-from datapath.firewall.dnat_load_balancing import FAMILY
+from datapath.firewall import dnat_load_balancing, hooks, loopback, writer
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
+from datapath.firewall.table import Chain, Table
+from datapath.firewall.writer import Listing
 
-TABLE = "weave-ports"
+FAMILY, TABLE = "inet", "weave-ports"
 MAPS = dnat_load_balancing.DnatMaps()
-CHAINS = {
-    "prerouting": ("nat", -115),
-    "output": ("nat", -115),
-    "postrouting": ("nat", 85),
-    "input": ("filter", -15),
-}
-"""Type and priority of the chain at each hook.
-
-    prerouting, output    DNAT to the container.
-    postrouting, input    Rules for clients on loopback (`datapath.firewall.loopback`).
-
-The chains run before those of services and of netavark.
-"""
 
 
-@dataclass(frozen=True, slots=True)
-class _Content:
+class _Content(NamedTuple):
     """The table's content."""
 
     listeners: tuple[Listener, ...]
-    rules: int
-    """The number of rules, which is too low if another program has deleted some."""
+    has_all_rules: bool
 
 
 class PortsTable:
@@ -62,22 +47,24 @@ class PortsTable:
 
     def observe(self) -> tuple[Listener, ...]:
         """Return the published ports, ascending. Raises: OSError."""
-        if nftables.list_table(FAMILY, TABLE) == []:
+        listing = writer.read(FAMILY, TABLE)
+        if listing is None:
+            return ()
+        if not listing.items:
             advice = f"run 'nft delete table {FAMILY} {TABLE}', and restart the containers that publish ports"
             raise OSError(errno.ENOEXEC, f"nft crashes on the table {TABLE}, which a newer nft has written; {advice}")
-        current = _read()
-        return () if current is None else current.listeners
+        return _listeners(listing)
 
     def ensure(self, wanted: tuple[Listener, ...]) -> None:
         """Publish exactly these ports. Raises: OSError."""
         if self._opened_cache is None:
             self._opened_cache = NftablesCache()
-        current = self._opened_cache.recall(_read, TABLE)
+        current = self._opened_cache.recall(self._read, TABLE)
         self._alarm = ""
         if current is None and not wanted:
             self._udp_flows.reset((), ())
             return
-        content = _Content(wanted, sum(1 for _ in _rules(self._bridge)))
+        content = _Content(wanted, has_all_rules=True)
         if current != content:
             # The loopback rules outlive the last port, because services may now depend on `route_localnet`.
             self._define(wanted)
@@ -87,9 +74,13 @@ class PortsTable:
             # This is safe only once the loopback rules exist.
             loopback.route(self._bridge, is_on=True)
 
+    def _read(self) -> _Content | None:
+        listing = writer.read(FAMILY, TABLE)
+        return None if listing is None else _Content(_listeners(listing), listing.matches(_table((), self._bridge)))
+
     def _define(self, wanted: tuple[Listener, ...]) -> None:
         try:
-            nftables.define_table(FAMILY, TABLE, _script(wanted, self._bridge))
+            writer.apply(_table(wanted, self._bridge))
         except OSError as error:
             self._alarm = f"cannot write the nftables table {TABLE}, so ports are not published: {error.strerror}"
             raise
@@ -97,39 +88,21 @@ class PortsTable:
 
 def remove() -> None:
     """Remove the table, if there is one. Raises: OSError."""
-    nftables.remove_table(FAMILY, TABLE)
+    writer.remove(FAMILY, TABLE)
 
 
-def _read() -> _Content | None:
-    """Return the table's content; None if there is none. Raises: OSError."""
-    items = nftables.list_table(FAMILY, TABLE)
-    if items is None:
-        return None
-    return _Content(MAPS.listeners(MAPS.parse(items)), sum("rule" in item for item in items))
+def _listeners(listing: Listing) -> tuple[Listener, ...]:
+    return MAPS.listeners(MAPS.parse(listing.items))
 
 
-def _script(wanted: tuple[Listener, ...], bridge: str) -> str:
-    """Return the script that replaces the table in one transaction."""
-    lines = [f"table {FAMILY} {TABLE}", f"delete table {FAMILY} {TABLE}", f"table {FAMILY} {TABLE} {{"]
-    lines += (item.declaration for item in MAPS.maps().values())
-    for chain, (kind, priority) in CHAINS.items():
-        lines.append(f"chain {chain} {{ type {kind} hook {chain} priority {priority}; policy accept; }}")
-    return "\n".join(
-        (
-            *lines,
-            "}",
-            *_rules(bridge),
-            dnat_load_balancing.element_commands("add", TABLE, MAPS.elements(wanted).items()),
-        )
+def _table(wanted: tuple[Listener, ...], bridge: str) -> Table:
+    maps = MAPS.maps()
+    dnat = (dnat_load_balancing.SKIP_NON_LOCAL, loopback.SKIP_IPV6, *(item.rule for item in maps.values()))
+    chains = (
+        Chain("prerouting", dnat, hooks.PORTS_DNAT),
+        Chain("output", dnat, hooks.PORTS_OUTPUT),
+        Chain("postrouting", (loopback.masquerade_rule(bridge),), hooks.PORTS_SNAT),
+        Chain("input", loopback.guard_rules(bridge), hooks.PORTS_INPUT),
     )
-
-
-def _rules(bridge: str) -> Iterator[str]:
-    """Yield the commands that add the rules."""
-    add = f"add rule {FAMILY} {TABLE}"
-    for chain in ("prerouting", "output"):
-        yield f"{add} {chain} {dnat_load_balancing.SKIP_NON_LOCAL}"
-        yield f"{add} {chain} {loopback.SKIP_IPV6}"
-        yield from (f"{add} {chain} {item.rule}" for item in MAPS.maps().values())
-    yield f"{add} postrouting {loopback.masquerade_rule(bridge)}"
-    yield from (f"{add} input {rule}" for rule in loopback.guard_rules(bridge))
+    declarations = {name: item.declaration for name, item in maps.items()}
+    return Table(TABLE, chains, dnat_load_balancing.sets_of(declarations, MAPS.elements(wanted)))

@@ -8,7 +8,8 @@ connections through the veth pair, but the host forwards no new connections to t
 
 from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.routes import underlay_mtu
-from datapath.firewall import iptables_accept, nftables
+from datapath.firewall import hooks, iptables_accept, nftables_netlink, writer
+from datapath.firewall.table import Chain, Table
 from datapath.netlink import changes
 from datapath.netlink.interfaces import find, find_created
 from datapath.netns import opened, run_in
@@ -16,14 +17,10 @@ from datapath.netns import opened, run_in
 OUTER, INNER = "vethwe-uplink", "uplink"
 HOST, GATEWAY, PREFIX = "169.254.67.81", "169.254.67.82", 30
 TABLE = "weave-gateway"
-SCRIPT = f"""\
-table inet {TABLE}
-delete table inet {TABLE}
-table inet {TABLE} {{
-chain forward {{ type filter hook forward priority -5; oifname "{OUTER}" ct state new drop; }}
-chain postrouting {{ type nat hook postrouting priority 95; ip saddr {GATEWAY} masquerade; }}
-}}
-"""
+CHAINS = (
+    Chain("forward", (f'oifname "{OUTER}" ct state new drop',), hooks.GATEWAY_FORWARD),
+    Chain("postrouting", (f"ip saddr {GATEWAY} masquerade",), hooks.GATEWAY_SNAT),
+)
 RULES = (
     iptables_accept.Rule(("-i", OUTER), "weave: from the migration gateway"),
     iptables_accept.Rule(("-o", OUTER), "weave: to the migration gateway"),
@@ -37,7 +34,7 @@ def ensure(netns: str, bridge: str) -> None:
         return
     if link is not None:
         delete(link.index)
-    nftables.define_table("inet", TABLE, SCRIPT)
+    writer.apply(Table(TABLE, CHAINS))
     iptables_accept.ensure((4,), *RULES)
     with opened(netns) as fd:
         changes.add_veth(OUTER, INNER, fd, mtu=underlay_mtu((), ignore_device=bridge))
@@ -51,9 +48,9 @@ def remove() -> None:
     """Remove the link and its rules. Raises: OSError."""
     if (link := find(OUTER)) is not None:
         delete(link.index)
-    if nftables.list_table("inet", TABLE) is not None:
+    if nftables_netlink.has_table("inet", TABLE):
         iptables_accept.remove(*RULES)
-        nftables.remove_table("inet", TABLE)
+        writer.remove("inet", TABLE)
 
 
 def _configure_inner_end() -> None:

@@ -8,21 +8,23 @@ The command line may not import `datapath`, so `adapters.shared.weave_net.firewa
 
 import sys
 
-from datapath.firewall import nftables
+from datapath.firewall import hooks, writer
+from datapath.firewall.table import Chain, Noted, Table
 
 FAMILY, TABLE = "inet", "weave-import"
 
 
 def drop(*matches: str) -> None:
     """Drop incoming packets that have one of these matches, which are in nft's syntax. Raises: OSError."""
-    rules = "".join(f"{match} drop; " for match in matches)
-    chain = f"chain input {{ type filter hook input priority -30; {rules}}}"
-    nftables.define_table(FAMILY, TABLE, f"table {FAMILY} {TABLE} {{ {chain}; }}")
+    installed = writer.read(FAMILY, TABLE)
+    earlier = [] if installed is None else installed.notes()
+    rules = (Noted(f"{match} drop", match) for match in (*earlier, *matches))
+    writer.apply(Table(TABLE, (Chain("input", tuple(rules), hooks.IMPORT_ROUTER),)))
 
 
 def remove() -> None:
     """Remove the table, if it exists. Raises: OSError."""
-    nftables.remove_table(FAMILY, TABLE)
+    writer.remove(FAMILY, TABLE)
 
 
 def main(action: str, *matches: str) -> None:

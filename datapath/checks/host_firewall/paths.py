@@ -4,12 +4,11 @@ from dataclasses import dataclass, replace
 
 from datapath.checks.host_firewall.decision import ALL_PRIORITIES, Path, Step
 from datapath.checks.host_firewall.rules import PROTOCOLS, STATES, TCP_FLAGS, Field, Packet, address_range, exactly
-from datapath.firewall import nat, services
+from datapath.firewall import hooks
 
 FIRST, END = ALL_PRIORITIES.start, ALL_PRIORITIES.stop
 CONNTRACK, DNAT, SNAT = -200, -100, 100
 """The priorities at which the kernel tracks and translates. A NAT chain's priority only orders it among NAT chains."""
-_, _, SERVICES_PRIORITY = services.CHAINS["prerouting"]
 CONNTRACK_FIELDS = (Field.STATE, Field.IS_DNAT, Field.ORIGINAL_PORT, Field.ORIGINAL_DESTINATION)
 ANY_HOST = {4: ("1.0.0.0-126.255.255.255", "128.0.0.0-223.255.255.255"), 6: ("2000::/3", "fc00::/7")}
 PUBLIC_HOSTS = {
@@ -114,7 +113,7 @@ def translated(connection: Connection, endpoint: Side, *, masquerade: str, mark:
     _, reply_out, later_in = packets(connection.client, connection.server)
     first, reply, later = packets(connection.client, endpoint)
     first_out, reply_in, later_out = packets(Side("", (masquerade,), connection.client.ports), endpoint)
-    earlier_nat = range(FIRST, SERVICES_PRIORITY)
+    earlier_nat = range(FIRST, hooks.SERVICES_EXPORTS.priority)
     if endpoint.interface == "":
         return _received(first_in, first, earlier_nat), _sent(reply, reply_out), _received(later_in, later)
     return (
@@ -173,10 +172,10 @@ def _prerouting(before: Packet, after: Packet, nat_priorities: range = range(0))
 def _forward(packet: Packet, mark: int) -> Path:
     marked = {**packet, Field.MARK: exactly(mark)}
     return (
-        Step("forward", packet, range(FIRST, nat.FORWARD_PRIORITY)),
-        Step("forward", _either(packet, marked), range(nat.FORWARD_PRIORITY, nat.FORWARD_PRIORITY + 1)),
-        Step("forward", marked, range(nat.FORWARD_PRIORITY + 1, nat.UNMARK_PRIORITY), own_mark=mark),
-        Step("forward", _either(packet, marked), range(nat.UNMARK_PRIORITY, END)),
+        Step("forward", packet, range(FIRST, hooks.MARK.priority)),
+        Step("forward", _either(packet, marked), range(hooks.MARK.priority, hooks.MARK.priority + 1)),
+        Step("forward", marked, range(hooks.MARK.priority + 1, hooks.UNMARK.priority), own_mark=mark),
+        Step("forward", _either(packet, marked), range(hooks.UNMARK.priority, END)),
     )
 
 

@@ -21,15 +21,15 @@ def ruleset() -> str:
 def test_table_covers_all_interfaces_until_there_is_a_default_route() -> None:
     run("sysctl -qw net.ipv4.ip_forward=0")
     forwarding.ensure((4,), RULES)
-    assert forwarding.is_intact((4,), RULES, None)
+    assert forwarding.is_intact((4,), RULES)
     assert " drop" in ruleset()
-    assert "@uplinks" not in ruleset()
+    assert "eth0" not in ruleset()
     run("ip route add default dev eth0")
-    assert not forwarding.is_intact((4,), RULES, None)
+    assert not forwarding.is_intact((4,), RULES)
     forwarding.ensure((4,), RULES)
-    assert "@uplinks" in ruleset()
-    assert forwarding.is_intact((4,), RULES, None)
-    assert not forwarding.is_intact((4,), replace(RULES, sources=SOURCES[1:]), None)
+    assert "eth0" in ruleset()
+    assert forwarding.is_intact((4,), RULES)
+    assert not forwarding.is_intact((4,), replace(RULES, sources=SOURCES[1:]))
 
 
 @in_new_namespace
@@ -37,7 +37,7 @@ def test_host_that_already_routes_gets_no_table() -> None:
     run("sysctl -qw net.ipv4.ip_forward=1")
     forwarding.ensure((4,), RULES)
     assert ruleset() == ""
-    assert forwarding.is_intact((4,), RULES, None)
+    assert forwarding.is_intact((4,), RULES)
 
 
 @in_new_namespace
@@ -50,4 +50,4 @@ def test_frames_that_an_uplink_only_bridges_are_exempt() -> None:
         run(command)
     forwarding.ensure((4,), RULES)
     assert 'iifname "br0" oifname "br0" accept' in ruleset().partition(" drop")[0]
-    assert forwarding.is_intact((4,), RULES, None)
+    assert forwarding.is_intact((4,), RULES)

@@ -50,12 +50,12 @@ class FirewallStub:
         for name in ("observe", "ensure", "allow", "disallow", "remove"):
             setattr(overlay_firewall, name, getattr(self, name))
 
-    def observe(self, _: NftablesCache | None = None) -> overlay_firewall.Table | None:
+    def observe(self, _: NftablesCache | None = None) -> overlay_firewall.Observed | None:
         sets = self._sets.get(threading.get_ident())
         if sets is None:
             return None
         trusted, sealed = (tuple(sorted(sets[name])) for name in (overlay_firewall.TRUSTED, overlay_firewall.SEALED))
-        return overlay_firewall.Table(PORT, True, trusted, sealed, {})
+        return overlay_firewall.Observed(PORT, True, trusted, sealed, {})
 
     def ensure(self, port: int, _trusted: tuple[str, ...] = ()) -> None:
         self._sets.setdefault(threading.get_ident(), {overlay_firewall.TRUSTED: {}, overlay_firewall.SEALED: {}})

@@ -1,6 +1,7 @@
 """Tests error handling when `nft` is missing, lacks JSON support, or prints unexpected output."""
 
 import errno
+import threading
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ case "$1" in -V) printf 'nftables v1.0.6\\n  cli:\\t\\teditline\\n  json:\\t\\tn
 def bin_dir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(nftables, "ENVIRONMENT_PATH", "/bin")
+    monkeypatch.setattr(nftables, "_has_json", threading.Event())
     return tmp_path
 
 
@@ -29,11 +31,9 @@ def install(bin_dir: Path, text: str) -> None:
 def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(bin_dir: Path) -> None:
     install(bin_dir, WITHOUT_JSON)
     assert nftables.list_table("inet", "weave-guard") is None
-    assert not nftables.remove_table("inet", "weave-guard")
     with pytest.raises(OSError, match="without JSON support: install an nftables package that has it") as caught:
-        nftables.define_table("inet", "weave-guard", [])
+        nftables.apply("", "inet", "weave-guard")
     assert caught.value.errno == errno.ENOPKG
-    assert nftables.run("-f", "-", script="") == "", "scripts in the nft syntax still work"
 
 
 @pytest.mark.parametrize("output", ["", "{", "[]", "{}", "null", "7"])
