@@ -10,12 +10,13 @@ from dataclasses import replace
 
 from core.defaults import DOCKER_IDENT_PREFIX
 from core.facts.index import FactIndex
-from core.facts.keys import inventory_key, node_key, project_key
+from core.facts.keys import inventory_key, node_key, peer_key, project_key
 from core.facts.record_register import KUBERNETES
 from core.facts.types import (
     ContainerRecord,
     InventoryRecord,
     NodeRecord,
+    PeerRecord,
     PolicyRecord,
     ProjectRecord,
 )
@@ -24,6 +25,7 @@ from core.types import PeerName
 
 FIRST_WITH_JOBS = (0, 10, 0)
 FIRST_WITH_CLAIMS = (0, 17, 0)
+FIRST_WITH_LISTED_HOSTS = (0, 19, 0)
 STOPPED = "stopped"
 """The value of `ContainerRecord.state` in the releases without jobs."""
 NO_OLDER_HOST = "needs-a-newer-release"
@@ -49,6 +51,12 @@ def with_cluster(facts: FactIndex, writer: PeerName, record: PolicyRecord) -> Po
         return record
     node = facts.get(writer, node_key(), NodeRecord)
     return record if node is None else replace(record, cluster=node.cluster)
+
+
+def drops_listed_hosts(facts: FactIndex, peer: PeerName) -> bool:
+    """Return whether a host takes `ServiceRecord.listed_hosts` for named ones, also when it rewrites the record."""
+    record = facts.get(peer, peer_key(), PeerRecord)
+    return record is not None and version_numbers(record.version) < FIRST_WITH_LISTED_HOSTS
 
 
 def without_annotation(document: str) -> str:

@@ -204,7 +204,7 @@ def _is_ordinary(command: ServiceSet) -> bool:
     """Return whether a definition has one of the valid forms that steps use, apart from its targets."""
     has_port = command.port.isdecimal() and 0 < int(command.port) <= PORT_MAX
     has_names = all(re.fullmatch(LABEL, name) for name in (command.name, command.network) if name)
-    if command.keeps_client_address and (command.kind != "export" or command.hosts):
+    if command.keeps_client_address and command.kind != "export":
         return False
     return has_port and has_names and command.hosts in ((), (ALL_HOSTS,)) and not command.check
 

@@ -81,13 +81,12 @@ class ExpectedServices:
 
     def default_mode(self, service: int, listener: str) -> bool | None:
         """Return whether an export of IPv4 containers without an option keeps the client's address; None if unknown."""
-        if listener == ALL_HOSTS:
-            return False
         expected = self._services.get(service)
         if expected is None or not expected.is_sure:
             return None if service in self.modes else True
         is_import = bool(expected.network) and not expected.container
-        is_new = expected.is_gone or is_import or expected.listener == ALL_HOSTS
+        is_narrowed = expected.listener == ALL_HOSTS != listener
+        is_new = expected.is_gone or is_import or is_narrowed
         return is_new or expected.keeps_client_address
 
     def record_mode(self, service: int, *, keeps_client_address: bool) -> None:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from sim.action import Action, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.faults.network_services import ServeOnNetwork
-from sim.faults.services import BindService, Export, RemoveService, has_only_ipv4
+from sim.faults.services import BindService, Export, RemoveService, has_few_hosts, has_only_ipv4
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import netns_of
@@ -60,15 +60,19 @@ def changes(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _new_exports(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Yield an export of all containers on `weave`, and one of a container on a named network."""
+    """Yield an export of all containers on `weave`, and one of a container on a named network.
+
+    Every second one is on all hosts.
+    """
     if context.count("keeping service") >= SERVICES_MAX:
         return
     index, number = HostIndex(host.index), _next_number(context)
-    yield Export(index, number, keeps_client_address=None if has_only_ipv4(host) else True)
+    is_everywhere = number % 2 == 1 and has_few_hosts(context.simulation)
+    yield Export(index, number, "", is_everywhere, keeps_client_address=None if has_only_ipv4(host) else True)
     users = [user for users in context.simulation.expected.users for user in users.values() if user.network]
     if users:
         user = context.entropy.choice(users)
-        yield ServeOnNetwork(index, number, user.network, user.container, keeps_client_address=None)
+        yield ServeOnNetwork(index, number, user.network, user.container, is_everywhere, keeps_client_address=None)
 
 
 def _changes_of_exports(context: GeneratorContext, host: Host, container: str) -> Iterator[Action]:

@@ -9,7 +9,7 @@ from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.services import ALL_HOSTS, name_of
 from sim.faults.docker_plugin import NETWORKS
 from sim.faults.generator import GeneratorContext
-from sim.faults.services import BindService, RemoveService
+from sim.faults.services import BindService, RemoveService, has_few_hosts
 from sim.simulation import Simulation
 from sim.world.endpoint_checks import EXTERNAL_SERVER
 
@@ -40,7 +40,8 @@ class ServeOnNetwork(HostAction):
         if host.replica is None or not host.config.datapath:
             return False
         keeps = self.keeps_client_address
-        if (keeps and self.is_everywhere) or (keeps is not False and not self.target):
+        can_keep = bool(self.target) and (not self.is_everywhere or has_few_hosts(simulation))
+        if keeps is not False and not can_keep:
             return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
         mode = services.default_mode(self.service, listener) if keeps is None else keeps

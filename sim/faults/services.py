@@ -17,6 +17,8 @@ TO_ONE, EVERYWHERE = 0.5, 0.6
 """Probabilities that a service has a single container as its endpoint, and that it listens on all hosts."""
 SICK_MS = (100, 20_000)
 """How long an endpoint stays unresponsive."""
+FEW_HOSTS_MAX = 8
+"""Half of the 16 hosts that can have return paths. The rest is for the names that reinstalled hosts leave behind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,18 +32,18 @@ class Export(HostAction):
     is_everywhere: bool = False
     """Whether all hosts listen on the port, instead of only this one."""
     keeps_client_address: bool | None = False
-    """True for `--keep-client-address`, False for `--masquerade`, and None for neither. The step is skipped if True
-    comes with all hosts, which the agent refuses, or if the result of None depends on the containers' families."""
+    """True for `--keep-client-address`, False for `--masquerade`, and None for neither. Unless it is False, the step
+    is skipped on too many hosts, and so it is if the result of None depends on the containers' families."""
     tone = ActionCategory.USE
     phrases = ("a service is created", "{} services are created or updated")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
-        if self.keeps_client_address and self.is_everywhere:
+        if self.keeps_client_address is not False and self.is_everywhere and not has_few_hosts(simulation):
             return False
         listener = ALL_HOSTS if self.is_everywhere else host.config.peer
         mode = self.keeps_client_address
-        if mode is None and (self.is_everywhere or has_only_ipv4(host)):
+        if mode is None and has_only_ipv4(host):
             mode = simulation.expected.services.default_mode(self.service, listener)
         if mode is None:
             return False
@@ -134,7 +136,7 @@ def exported(context: GeneratorContext, host: Host) -> Iterator[Action]:
         number = context.next("service")
         container = context.user(host, is_attached=True) if context.entropy.random() < TO_ONE else ""
         is_everywhere = context.entropy.random() < EVERYWHERE
-        yield Export(HostIndex(host.index), number, container, is_everywhere, None if is_everywhere else False)
+        yield Export(HostIndex(host.index), number, container, is_everywhere)
 
 
 def bound(context: GeneratorContext, host: Host) -> Iterator[Action]:
@@ -161,6 +163,11 @@ def silenced(context: GeneratorContext, host: Host) -> Iterator[Action]:
 def has_only_ipv4(host: Host) -> bool:
     """Return whether a host's containers on `weave` get no IPv6 addresses."""
     return all(is_v4(subnet.lo) for subnet in host.config.subnets)
+
+
+def has_few_hosts(simulation: Simulation) -> bool:
+    """Return whether an export on all hosts can keep the client's address on each of them."""
+    return len(simulation.world.hosts) + len(simulation.former_names) <= FEW_HOSTS_MAX
 
 
 def _targets(container: str) -> tuple[str, ...]:

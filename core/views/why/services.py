@@ -48,7 +48,7 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     return headline, (
         *_problem_steps(status),
         last_change,
-        *_client_address(record),
+        *_client_address(status),
         *_projects(record),
         *_joined(evidence, record),
         *_endpoint_steps(evidence, record, status),
@@ -78,8 +78,8 @@ def _forwarding_text(record: ServiceRecord) -> str:
     return f"forwards to {', '.join(record.targets)}{former}"
 
 
-def _client_address(record: ServiceRecord) -> Iterator[Step]:
-    if record.keeps_client_address:
+def _client_address(status: ServiceStatus) -> Iterator[Step]:
+    if status.keeps_client_address:
         text = "it keeps the client's address, so replies return through the exporting host"
         yield Step(text, depth=1, is_main=True)
 

@@ -52,19 +52,58 @@ def test_new_export_keeps_the_address_without_a_remark(target: str) -> None:
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
-        (plain("web", hosts=("all",)), "it is on all hosts"),
         (plain("nas"), "nas:80 is an import"),
         (plain("nas.weave.local"), "nas.weave.local:80 is an import"),
-        (plain("web", OWN), f"{OWN}:80 is a host"),
+        (plain(OWN, "nas", port="[fd00::1]:80"), f"{OWN}:80 is a host"),
         (plain("gate"), "gate:80 is a host"),
-        (plain("web", "[fd00::8]"), "[fd00::8]:80 is IPv6"),
-        (plain("both"), "both:80 also serves IPv6 clients"),
     ],
 )
-def test_export_without_a_return_path_masquerades_and_says_why(command: ServiceSet, reason: str) -> None:
+def test_export_to_hosts_and_imports_masquerades_and_says_why(command: ServiceSet, reason: str) -> None:
     host = host_with_targets()
     assert f"site masquerades its clients, because {reason}" in host.run_command(command)
     assert (keeps(host), notices(host)) == (False, [])
+
+
+@pytest.mark.parametrize(
+    "before", [None, plain("web"), plain("gate"), plain("web", port="127.0.0.1:80")], ids=["new", "kept", "host", "lo"]
+)
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        (plain("web", OWN), f"{OWN}:80 is a host"),
+        (plain("later", "nas"), "nas:80 is an import"),
+        (plain("web", "[fd00::8]"), "[fd00::8]:80 is IPv6"),
+        (plain("both"), "both:80 also serves IPv6 clients"),
+        (plain("both", port="[fd00::1]:80"), "it listens on an IPv6 address"),
+    ],
+)
+def test_export_to_containers_masquerades_only_on_request(
+    command: ServiceSet, reason: str, before: ServiceSet | None
+) -> None:
+    host = host_with_targets()
+    if before is not None:
+        host.run_command(before)
+    services, response = host.services(), host.run_command(command)
+    assert f"site cannot keep its clients' addresses: {reason}" in response
+    assert ("--masquerade" in response, host.services()) == (True, services)
+    host.run_command(replace(command, keeps_client_address=False))
+    assert "site still masquerades its clients" in host.run_command(command)
+    assert (keeps(host), notices(host)) == (False, [])
+
+
+def test_option_to_keep_the_address_is_refused_for_a_host() -> None:
+    response = host_with_targets().run_command(replace(plain("gate"), keeps_client_address=True))
+    assert "site cannot keep its clients' addresses: gate:80 is a host" in response
+
+
+def test_bind_does_not_pass_the_mode_of_an_export_to_hosts_on_to_containers() -> None:
+    host = host_with_targets()
+    host.run_command(plain("gate"))
+    assert "nothing was changed" in host.run_command(ServiceBind("site", ("web",)))
+    host.run_command(ServiceBind("site", ("nas",)))
+    assert host.services()[-1].targets == ("nas:80",)
+    host.run_command(plain("web"))
+    assert keeps(host)
 
 
 def test_export_that_replaces_an_import_of_its_name_is_no_route() -> None:
@@ -99,15 +138,11 @@ def test_mode_stays_when_the_target_turns_out_to_have_an_obstacle() -> None:
     assert (host.run_command(plain("later")), keeps(host)) == ("", True)
 
 
-def test_mode_is_chosen_again_if_a_new_definition_adds_or_removes_the_obstacle() -> None:
-    host = host_with_targets()
-    for hosts, expected in ((("all",), False), ((), True), (("all",), False)):
+def test_stored_export_on_all_hosts_masquerades_until_it_names_its_hosts() -> None:
+    host = host_with_targets(replace(STORED, hosts=()))
+    for hosts, expected in ((("all",), False), ((), True), (("all",), True)):
         host.run_command(plain("web", hosts=hosts))
         assert keeps(host) == expected
-    host.run_command(ServiceRemove("site"))
-    host.run_command(replace(plain("both"), keeps_client_address=True))
-    host.run_command(plain("both", hosts=("all",)))
-    assert not keeps(host), "no host would accept that definition"
 
 
 @pytest.mark.parametrize("target", ["nas", OWN, "[fd00::8]"])
