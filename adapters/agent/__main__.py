@@ -18,6 +18,7 @@ VERBS = {
     "stop": "adapters.agent.subcommands.stop_and_reset:stop",
     "reset": "adapters.agent.subcommands.stop_and_reset:reset",
     "uninstall": "adapters.agent.subcommands.stop_and_reset:uninstall",
+    "disconnect": "adapters.agent.subcommands.stop_and_reset:disconnect",
     "setup": "adapters.agent.subcommands.setup:setup",
     "setup-cni": "adapters.agent.subcommands.setup:setup_cni",
     "setup-podman": "adapters.agent.subcommands.setup:setup_podman",

@@ -2,7 +2,9 @@
 
 import json
 import os
+import pty
 import shutil
+import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +15,7 @@ import interpreter
 import pytest
 from architectures import native
 
+from datapath.netns import run_in
 from tests.docs.lab_tutorial import run_tutorial
 from tests.support import debian_root
 from tests.support import download_cache as cache
@@ -25,6 +28,12 @@ pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"THE DEBIAN PACKAGE IS NO
 NAME = f"wnd{os.getpid()}"
 NEXT = "9.0.0"
 """The version that the first one is upgraded to."""
+EXPORTED_PORT = 8080
+APT_GET = (
+    *("env", "-u", "PYTHONPATH", "-u", "PYTHONPYCACHEPREFIX", "DEBIAN_FRONTEND=noninteractive"),
+    *("apt-get", "--yes", "--no-install-recommends"),
+)
+"""As a user's shell would run it, so that Python uses the package's own bytecode."""
 CONTAINERS = {
     "published": "--publish=8080:80",
     "fixed": "--env=WEAVE_CIDR=10.32.7.7/12",
@@ -87,9 +96,35 @@ def debian_12() -> Path:
 
 
 def apt(host: RootHost, *args: str) -> str:
-    """Run apt-get as a user's shell would, so that Python uses the package's own bytecode."""
-    settings = ("-u", "PYTHONPATH", "-u", "PYTHONPYCACHEPREFIX", "DEBIAN_FRONTEND=noninteractive")
-    return host("env", *settings, "apt-get", "--yes", "--no-install-recommends", *args)
+    return host(*APT_GET, *args)
+
+
+def remove_and_hang_up(host: RootHost) -> None:
+    """Remove the package on a terminal that closes at the warning, as that of a login through an export does."""
+    master, terminal = pty.openpty()
+    command = ("setsid", "--ctty", *host.command(*APT_GET, "remove", "weavenet"))
+    with subprocess.Popen(command, stdin=terminal, stdout=terminal, stderr=terminal):
+        os.close(terminal)
+        with open(master, "rb") as output:
+            assert any(b"a login through them ends" in line for line in output)
+    eventually(lambda: host.try_run("dpkg-query", "-Wf=${Status}", "weavenet").stdout == "deinstall ok config-files")
+    eventually(lambda: "apt-get" not in host("sh", "-c", "cat /proc/[0-9]*/comm || true"))
+
+
+def export_a_server(host: RootHost) -> socket.socket:
+    """Return a listening socket in a container, which the host exports."""
+    host("ip", "netns", "add", "server")
+    address = host("weave", "attach", "/run/netns/server")
+    host("weave", "service", "export", "server", str(EXPORTED_PORT), "--to", f"{address}:80", "--check", "none")
+    return run_in(f"/proc/{host.pid}/root/run/netns/server", lambda: socket.create_server(("", 80)))
+
+
+def is_exported() -> bool:
+    try:
+        run_in(f"/run/netns/{NAME}", lambda: socket.create_connection(("127.0.0.1", EXPORTED_PORT), 1)).close()
+    except OSError:
+        return False
+    return True
 
 
 def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, packages: tuple[Path, Path]) -> None:
@@ -105,10 +140,16 @@ def test_apt_installs_upgrades_removes_and_purges_the_package(host: RootHost, pa
     assert host("dpkg", "--verify", "weavenet") == ""
     host("sh", "-c", "echo >>/usr/share/doc/weavenet/copyright")
     assert host("dpkg", "--verify", "weavenet").split() == ["??5??????", "/usr/share/doc/weavenet/copyright"]
-    assert f"{image.project_version()} -> {NEXT}" in apt(host, "install", second)
-    assert NEXT in host("weave", "version")
-    assert address.partition("/")[0] in host("weave", "ps", "weave:expose")
-    apt(host, "remove", "weavenet")
+    with export_a_server(host):
+        eventually(is_exported)
+        tunnel = host("ip", "-o", "link", "show", "vxlan-6784")
+        assert f"{image.project_version()} -> {NEXT}" in apt(host, "install", second)
+        apt(host, "reinstall", second)
+        assert NEXT in host("weave", "version")
+        assert address.partition("/")[0] in host("weave", "ps", "weave:expose")
+        assert (is_exported(), host("ip", "-o", "link", "show", "vxlan-6784")) == (True, tunnel)
+        remove_and_hang_up(host)
+        assert (is_exported(), host.succeeds("ip", "link", "show", "vxlan-6784")) == (False, False)
     assert host.try_run("test", "-e", "/usr/lib/weavenet").returncode == 1, "the program files are removed"
     assert "adapters" not in host("sh", "-c", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '"), (
         "none of its processes is running"

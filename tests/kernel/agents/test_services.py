@@ -5,6 +5,8 @@ import os
 import re
 import shlex
 import signal
+import socket
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +17,8 @@ from adapters.shared import agent_process
 from adapters.tools.lab import kernel as lab_kernel
 from adapters.tools.lab.file import parse
 from adapters.tools.lab.hosts import Lab
-from tests.kernel.agents.services_lab import Poller, World, exchange, lab_text
+from datapath.netns import run_in
+from tests.kernel.agents.services_lab import WAIT_S, Poller, World, exchange, lab_text
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.waiting import eventually, eventually_equal
 
@@ -162,6 +165,44 @@ def test_manual_dnat_rule_works_alongside_services(world: World) -> None:
         finally:
             world.run("A", "nft", "delete", "table", "ip", "nat")
             world.weave("A", "hide")
+
+
+def receives_datagram(world: World, sender: str, receiver: str) -> bool:
+    """Return whether a packet passes in one direction. The receiver need not be able to reply."""
+    client, server = (
+        run_in(world.path(it), lambda: socket.socket(type=socket.SOCK_DGRAM)) for it in (sender, receiver)
+    )
+    with client, server:
+        server.bind((world.address(receiver), 0))
+        server.settimeout(WAIT_S)
+        client.sendto(b"hello", server.getsockname())
+        try:
+            return server.recv(5) == b"hello"
+        except TimeoutError:
+            return False
+
+
+def test_removal_of_the_package_closes_every_way_in_and_a_launch_restores_them(world: World) -> None:
+    host_ip, container_ip = world.lab.address("A", "out"), world.address("A.a1")
+    with world.serve("A.a1", 8000), world.route("out", container_ip, "via", host_ip):
+        world.weave("A", "service", "export", "web", "80", "--to", f"{container_ip}:8000")
+        world.weave("A", "expose")
+
+        def open_ways() -> list[bool]:
+            forwarded = (world.query("out", *end) == "A.a1" for end in ((host_ip, 80), (container_ip, 8000)))
+            return [*forwarded, receives_datagram(world, "A.a1", "B.b1"), receives_datagram(world, "B.b1", "A.a1")]
+
+        eventually(lambda: all(open_ways()))
+        with world.open("out", host_ip, 80) as established:
+            assert exchange(established) == "A.a1"
+            for verb in ("uninstall", "disconnect"):
+                world.run("A", sys.executable, "-m", "adapters.agent", verb)
+            assert open_ways() == [False] * 4
+            with pytest.raises((TimeoutError, ConnectionResetError)):
+                exchange(established)
+        world.lab.launch("A")
+        eventually(lambda: all(open_ways()))
+    world.weave("A", "hide")
 
 
 def test_reset_removes_service_ports_only_on_that_host(world: World) -> None:
