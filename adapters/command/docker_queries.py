@@ -8,14 +8,16 @@ the asynchronous client in `adapters/shared/docker/client.py`.
 import json
 import os
 import socket
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import quote
+lazy import http.client
 lazy import ssl
 
-from adapters.shared.docker.api_version import docker_field, exchange_with_docker
+from adapters.shared.docker.api_version import docker_field, exchange_with_docker, send_to_docker
 from adapters.shared.docker.client import JSON, DockerError, checked
 from adapters.shared.docker.container import DockerContainer, parse_container
 from adapters.shared.docker.networks import is_ours
@@ -201,6 +203,24 @@ def header_field(daemon: str, path: str, name: bytes) -> str:
     """Return a header field of the daemon's response to HEAD; empty if it is missing. Raises: DockerError, OSError."""
     with announced(daemon, "HEAD", TIMEOUT_S):
         return docker_field(_checked(daemon), path, name, timeout_s=TIMEOUT_S, context=_tls(daemon))
+
+
+@contextmanager
+def response_body(daemon: str, path: str, *, limit_s: float) -> Iterator[IO[bytes]]:
+    """Yield the response to GET as a stream of any size. `limit_s` is for each read. Raises: DockerError, OSError."""
+    with (
+        announced(daemon, "GET", limit_s),
+        send_to_docker(_checked(daemon), path, timeout_s=limit_s, context=_tls(daemon)) as connection,
+        http.client.HTTPResponse(connection) as response,
+    ):
+        try:
+            response.begin()
+            if response.status != http.client.OK:
+                text = response.read(MESSAGE_MAX).decode(errors="replace").strip()
+                raise DockerError(response.status, f"error from Docker at {daemon}: {text}")
+            yield response
+        except http.client.HTTPException as error:
+            raise DockerError(0, f"the response of Docker at {daemon} is incomplete") from error
 
 
 def load(daemon: str, image: Path) -> None:

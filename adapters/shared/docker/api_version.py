@@ -8,10 +8,12 @@ Source: "Versioning" in the Docker Engine API's specification.
 """
 
 import re
+import socket
 from typing import IO
 lazy import ssl
 
-from adapters.shared.http_client import Answer, exchange, response_field, response_field_async
+from adapters.shared.http_client import Answer, connected, exchange, response_field, response_field_async
+from adapters.shared.http_message import head_of
 
 PING, FIELD = "/_ping", b"api-version"
 VERSION = re.compile(r"[0-9]{1,4}\.[0-9]{1,4}")
@@ -40,6 +42,18 @@ def docker_field(
     """Send a HEAD request, and return a header field of the response; empty if it is missing. Raises: OSError."""
     offered = response_field(address, PING, FIELD, timeout_s=timeout_s, context=context)
     return response_field(address, _versioned(path, offered), name, timeout_s=timeout_s, context=context, method="HEAD")
+
+
+def send_to_docker(address: str, path: str, *, timeout_s: float, context: ssl.SSLContext | None) -> socket.socket:
+    """Send a GET request, and return the connection, from which the caller reads the response. Raises: OSError."""
+    offered = response_field(address, PING, FIELD, timeout_s=timeout_s, context=context)
+    connection = connected(address, timeout_s, context)
+    try:
+        connection.sendall(head_of("GET", _versioned(path, offered), 0, ""))
+    except OSError:
+        connection.close()
+        raise
+    return connection
 
 
 async def versioned_path(address: str, path: str, *, timeout_s: float, context: ssl.SSLContext | None) -> str:

@@ -42,6 +42,19 @@ def test_a_move_takes_the_library_and_all_attributes_and_leaves_no_reader_behind
     assert b("ls /var/lib/weave-compose") == "library.yaml"
 
 
+def test_files_of_the_image_with_another_owner_hide_no_data_and_a_dry_run_creates_no_directory(pair: Pair) -> None:
+    a = Directory(pair, 0, "owned", {"db": IDLE | {"image": "owned:1", "volumes": ["./uploads:/uploads"]}})
+    install = "mkdir /app; for n in $(seq 300); do head -c 1000 /dev/zero >/app/$n; done; touch /app/z.db"
+    a(f"""docker run --name base {IMAGE} sh -ec '{install}; touch -t 202001010000 /app/*'
+        docker commit base owned:1; docker rm base
+        docker compose up -d; docker exec owned-db-1 busybox chown -R 1000 /app""")
+    assert "outside its volumes" not in a("weave compose-up --dry-run $A 2>&1")
+
+    a("docker exec owned-db-1 sh -c 'head -c 2000000 /dev/zero >>/app/z.db'; docker compose stop; rmdir uploads")
+    assert "owned-db-1 has written 2.0 MB outside its volumes" in a("weave compose-up --dry-run $A 2>&1 || true")
+    assert "uploads" not in a("ls")
+
+
 def test_a_conversion_deletes_caches_but_no_data_outside_the_volumes(pair: Pair) -> None:
     a = Directory(pair, 0, "layer", dict.fromkeys(("db", "web"), IDLE | {"volumes": ["/anonymous"]}))
     fill = "mkdir -p $0; head -c 2000000 /dev/zero >$0/file; echo kept >/anonymous/file"
