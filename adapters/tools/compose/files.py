@@ -58,6 +58,8 @@ x-weave: ${{{GUARD_VARIABLE}:?this project spans hosts. Run Compose in its direc
 In a new copy, run weave compose-up first. If you have uninstalled weavenet, delete this file}}
 """
 UNFINISHED = f"x-weave-unfinished: ${{{GUARD_VARIABLE}:?weave compose-up has not finished. Repeat that command}}\n"
+RELEASE_SIZE_MAX = 512
+"""Bytes that a release adds to the declaration once it has started: digests, and the names of a file and a job."""
 
 
 class ProjectFiles:
@@ -203,6 +205,18 @@ def enter_project_directory() -> None:
     _refuse_shell_settings()
     os.chdir(_directory())
     os.environ["PWD"] = _logical_directory()
+
+
+def check_size(declaration: Declaration) -> None:
+    """Fail if the agent could not read a declaration, and would then check no start of the project."""
+    # The whole run has a release, and so has each job.
+    size = len(declaration_line.encode(declaration)) + RELEASE_SIZE_MAX * (1 + len(declaration.jobs))
+    if size > declaration_line.LINE_SIZE_MAX:
+        raise Failure(
+            f"the placement of {declaration.project} is too large for the agent ({size:,} bytes; the limit is "
+            f"{declaration_line.LINE_SIZE_MAX:,}), so nothing was changed. It lists each service, and each path with "
+            "data: mount a common parent directory instead of many paths, or split the project"
+        )
 
 
 def read_applied(project: str) -> Applied | None:

@@ -4,7 +4,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.polling import polls
 from adapters.tools.compose import agent, env_update
 from adapters.tools.compose.engine import Compose, Daemon
-from adapters.tools.compose.files import ENV, ProjectFiles, enter_project_directory, read_declaration
+from adapters.tools.compose.files import ENV, ProjectFiles, check_size, enter_project_directory, read_declaration
 from adapters.tools.compose.host_directory import host_file
 from adapters.tools.compose.output import note
 from adapters.tools.compose.plan import Plan, Request, plan_undo, plan_up
@@ -41,6 +41,8 @@ class Workspace:
             plan = plan_up(self.project, situation, request, published)
             if not plan.awaits_agent:
                 break
+        if plan.contents.declaration is not None:
+            check_size(plan.contents.declaration)
         return plan, situation
 
     def plan_undo(self, request: Request) -> tuple[Plan, Situation]:

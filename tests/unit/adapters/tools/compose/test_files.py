@@ -20,6 +20,7 @@ from adapters.tools.compose.data import Kind, Storage
 from adapters.tools.compose.declaration import digest_of
 from adapters.tools.compose.stored import Applied, DataRecord, Stored
 from adapters.tools.compose.transfer.record import Record, RecordFile, SavedContainer
+from core.containers.description import ClaimedService, Declaration
 from tests.unit.adapters.tools.compose.situations import NAMED, PEERS, bind, plan, shop
 
 SAMPLES_0_10, SAMPLES_0_11, SAMPLES_0_12 = (Path(__file__).with_name(f"samples-0.{minor}.0") for minor in (10, 11, 12))
@@ -251,3 +252,13 @@ def test_the_files_to_commit_are_named_until_git_tracks_them() -> None:
 def test_an_empty_project_name_in_weave_yaml_is_no_name() -> None:
     Path("weave.yaml").write_text("x-weave:\n  project:\n")
     assert files.ProjectFiles(PlainVariables()).stored.project == ""
+
+
+def test_a_placement_that_the_agent_could_not_read_is_refused() -> None:
+    def declaration(count: int) -> Declaration:
+        paths = tuple(f"/srv/{'customers/' * 9}{number}" for number in range(count))
+        return Declaration("shop", placement=("db a",), claims=(ClaimedService("db", "a", 1, (), True, paths),))
+
+    files.check_size(declaration(600))
+    with pytest.raises(Failure, match="too large for the agent"):
+        files.check_size(declaration(700))
