@@ -14,11 +14,9 @@ from adapters.shared.docker.container import DockerContainer
 from adapters.tools.compose.host_directory import last_start_file, locked
 from adapters.tools.compose.project import Project
 from adapters.tools.compose.situation import Situation
+from adapters.tools.compose.start import KEEPS_IMAGE
 from adapters.tools.compose.survey import read_project
 from adapters.tools.compose.workspace import Workspace
-
-KEEPS_IMAGE = ("", "missing", "if_not_present", "never")
-"""The pull policies with which `up` neither pulls nor builds an image that this host has."""
 
 
 def is_current(workspace: Workspace, services: Collection[str], situation: Situation) -> bool:

@@ -16,7 +16,7 @@ from adapters.tools.compose.files import ProjectFiles
 from adapters.tools.compose.host_directory import HOST_DIRECTORY, locked
 from adapters.tools.compose.override import NO_IPAM
 from adapters.tools.compose.project import Project, listed
-from adapters.tools.compose.start import Starter, await_services
+from adapters.tools.compose.start import KEEPS_IMAGE, Starter, await_services
 from adapters.tools.compose.steps import (
     AwaitServices,
     CheckDriver,
@@ -96,17 +96,36 @@ class Runner:
     def _start(self, step: StartServices) -> None:
         project, files = self.project, [*self.files.own, *step.overrides]
         jobs = {name: it.image for name, it in project.services.items() if step.records_jobs and project.is_job(name)}
-        releases = {name: self._release_of(image, is_current=image in step.pulled) for name, image in jobs.items()}
+        published = [name for name in step.needs if self._is_from_registry(name)]
+        self._refresh([name for name in published if project.services[name].image in jobs.values()], step)
+        images = [project.services[name].image for name in published]
+        releases = {name: self._release_of(image, is_current=image in images) for name, image in jobs.items()}
 
         def record(services: Collection[str]) -> None:
             if started := {name: self._release_of(jobs[name], is_current=True) for name in services if name in jobs}:
                 with locked(self.daemon.address):
                     self.files.record_jobs(project.name, started)
 
-        Starter(self.compose, self.daemon, files, project, self.me, step.needs, releases, record).run(step.timeout_s)
+        starter = Starter(self.compose, self.daemon, files, project, self.me, step.needs, releases, record)
+        starter.run(step.timeout_s, has_pulled=any(image in step.pulled for image in jobs.values()))
+
+    def _is_from_registry(self, name: str) -> bool:
+        """Return whether a service runs an image that all hosts pull. One that each host builds differs on each."""
+        service = self.project.services[name]
+        is_pulled = service.names_image and service.pull_policy not in ("never", "build")
+        return is_pulled and bool(service.scale) and not self.project.builder(name)
+
+    def _refresh(self, services: Sequence[str], step: StartServices) -> None:
+        """Pull the images that `up` would pull only after they have been compared with those of other hosts' jobs."""
+        settings = {name: self.project.services[name] for name in services}
+        due = [
+            name for name, it in settings.items() if it.pull_policy not in KEEPS_IMAGE and it.image not in step.pulled
+        ]
+        if due and any(step.needs.values()):
+            self.compose(self.files.own, "pull", *due)
 
     def _release_of(self, reference: str, *, is_current: bool) -> Release:
-        """Return a job's release. This host's copy of its image counts only if it was just pulled or started."""
+        """Return a job's release. This host's copy of its image counts only if a service here starts from it."""
         image = self.daemon.image(reference) if is_current else None
         return self.files.release_of(reference, image.repo_digests if image else ())
 

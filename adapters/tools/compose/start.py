@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, print_stderr
@@ -23,7 +24,14 @@ from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.readiness import Progress, verdict_of
 from core.compose.job_releases import Release
 
+KEEPS_IMAGE = ("", "missing", "if_not_present", "never")
+"""The pull policies with which `up` neither pulls nor builds an image that this host has."""
 POLL_S = 0.5
+
+
+class _Unmet(NamedTuple):
+    need: Need
+    has_other_image: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,10 +49,9 @@ class Starter:
     on_started: Callable[[Collection[str]], None]
     """It is called with the services that have been started with this release, or already had its settings."""
 
-    def run(self, timeout_s: int) -> None:
+    def run(self, timeout_s: int, *, has_pulled: bool) -> None:
         """Start the services. Only the time of waiting counts towards the timeout. Raises: Failure."""
         pending, waited_s, shown = list(self.needs), 0.0, ""
-        command = "weave compose-up" + (" --pull" if any(it.images for it in self.releases.values()) else "")
         if blocked := self._blocked(pending, is_late=False):
             current = up_to_date(self.compose, self.daemon, self.files, self.project, blocked)
             self.on_started(current)
@@ -57,7 +64,11 @@ class Starter:
                 pending = list(blocked)
                 continue
             text = listed(need for needs in blocked.values() for need in needs)
-            order = order_of_hosts((need for needs in blocked.values() for need in needs.values()), self.me, command)
+            unmet = [it for needs in blocked.values() for it in needs.values()]
+            # Either host may have the older image.
+            needs_pull = has_pulled or any(it.has_other_image for it in unmet)
+            command = "weave compose-up --pull" if needs_pull else "weave compose-up"
+            order = order_of_hosts((it.need for it in unmet), self.me, command)
             if waited_s >= timeout_s:
                 advice = order or f"Run '{command}' there, with the same files, and then here again"
                 raise Failure(
@@ -71,7 +82,7 @@ class Starter:
             time.sleep(POLL_S)
             waited_s, shown = waited_s + POLL_S, text
 
-    def _blocked(self, pending: Sequence[str], *, is_late: bool) -> dict[str, dict[str, Need]]:
+    def _blocked(self, pending: Sequence[str], *, is_late: bool) -> dict[str, dict[str, _Unmet]]:
         """Return what each blocked service waits for, by its description."""
         if not any(self.needs.values()):
             return {}
@@ -81,7 +92,10 @@ class Starter:
             # The agent may be restarting.
             replicas, suffix = {}, f", which is unknown because {error}"
         blocked = blocked_by(self.project, self.needs, pending, replicas, is_late=is_late)
-        return {name: {need.describe(replicas) + suffix: need for need in needs} for name, needs in blocked.items()}
+        return {
+            name: {need.describe(replicas) + suffix: _Unmet(need, need.has_other_image(replicas)) for need in needs}
+            for name, needs in blocked.items()
+        }
 
     def _up(self, services: Sequence[str]) -> None:
         project = self.project

@@ -141,8 +141,7 @@ class StartServices:
     records_jobs: bool = True
     """Other hosts learn the release of each job as soon as it has started."""
     pulled: Collection[str] = ()
-    """The images that this run has pulled, and that are therefore the newest. Another host's job must have used the
-    same. Any other image may be outdated here, or built on each host."""
+    """The images that this run has pulled, and that that another host must therefore pull too."""
 
     def __str__(self) -> str:
         awaited = listed(f"{need.service} on {listed(need.hosts)}" for needs in self.needs.values() for need in needs)

@@ -7,7 +7,7 @@ from adapters.tools.compose import last_start
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Situation
-from adapters.tools.compose.start import up_to_date
+from adapters.tools.compose.start import KEEPS_IMAGE, up_to_date
 from adapters.tools.compose.steps import (
     AwaitServices,
     CheckFiles,
@@ -47,7 +47,7 @@ def before_run(workspace: Workspace, plan: Plan, situation: Situation) -> list[s
         return [_line(project)]
     services = {name: project.services[name] for name in start.needs}
     # Only `up` knows whether a sidecar's settings have changed, or whether a registry has a newer image.
-    if any(project.owners(name) or it.pull_policy not in last_start.KEEPS_IMAGE for name, it in services.items()):
+    if any(project.owners(name) or it.pull_policy not in KEEPS_IMAGE for name, it in services.items()):
         return []
     expected = [name for name, it in services.items() if it.scale or project.containers_of(name, situation.containers)]
     current = up_to_date(workspace.compose, workspace.daemon, [*files.own, *start.overrides], project, expected)

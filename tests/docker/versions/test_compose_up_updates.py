@@ -77,7 +77,7 @@ def test_a_pulled_image_waits_for_a_migration_from_the_same_image(pair: Pair) ->
     a("weave compose-up --pull $A=web $B=migrate")
 
     release(a, "shop", "echo second; sleep 9999")
-    refusal = a.refusal("weave compose-up --pull --timeout 0")
+    refusal = a.refusal("docker compose pull -q web; weave compose-up --timeout 0")
     assert "completed with another image under that tag" in refusal
     assert "Run 'weave compose-up --pull' there" in refusal
     assert a("docker logs shop-web-1") == "first"

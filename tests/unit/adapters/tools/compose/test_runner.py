@@ -8,6 +8,7 @@ import pytest
 
 from adapters.shared.command_line import Failure
 from adapters.tools.compose import runner
+from adapters.tools.compose.dependencies import Need
 from adapters.tools.compose.runner import Runner
 from adapters.tools.compose.situation import Image
 from adapters.tools.compose.steps import CheckFiles, PullImages, RemoveContainers, StartServices
@@ -75,16 +76,30 @@ def test_a_pull_replaces_an_image_whatever_the_services_own_policy_is() -> None:
     assert releases == {"db": "old", "web": "new"}
 
 
-@pytest.mark.parametrize(("pulled", "expected"), [((), ""), (("app",), "12345678")])
-def test_a_jobs_image_is_compared_only_if_it_was_just_pulled(
-    monkeypatch: pytest.MonkeyPatch, pulled: tuple[str, ...], expected: str
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({"image": "app"}, "11111111"),
+        ({"image": "app", "pull_policy": "always"}, "22222222"),
+        ({"image": "other"}, ""),
+        ({"image": "app", "pull_policy": "never"}, ""),
+        ({"image": "app", "build": {}}, ""),
+    ],
+)
+def test_a_job_is_compared_with_the_registrys_image_that_is_about_to_start(
+    monkeypatch: pytest.MonkeyPatch, settings: dict[str, object], expected: str
 ) -> None:
     compared: list[str] = []
-    monkeypatch.setattr(runner.Starter, "run", lambda self, _: compared.append(self.releases["migrate"].images))
-    web = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
-    daemon = SimpleNamespace(image=lambda _: Image("id", repo_digests=("app@sha256:123456789",)))
+    monkeypatch.setattr(runner.Starter, "run", lambda self, *_, **__: compared.append(self.releases["migrate"].images))
+    web = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}, **settings}
+    digests = ["app@sha256:111111111"]
+
+    def compose(_files: Sequence[str], *args: str) -> None:
+        assert args == ("pull", "web")
+        digests[0] = "app@sha256:222222222"
+
+    daemon = SimpleNamespace(image=lambda _: Image("id", repo_digests=tuple(digests)))
     files = SimpleNamespace(own=(), release_of=lambda *image: release_of("compose.yaml", "digest", *image))
-    Runner(None, daemon, files, shop(web=web, migrate={"image": "app"}), "a").run(
-        [StartServices({}, (), 1, pulled=pulled)]
-    )
+    needs = {"web": [Need("migrate", ["b"], "service_completed_successfully", True)]}
+    Runner(compose, daemon, files, shop(web=web, migrate={"image": "app"}), "a").run([StartServices(needs, (), 1)])
     assert compared == [expected]
