@@ -9,7 +9,7 @@ In all functions, `domain` is that DNS domain.
 
 import hashlib
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from core.defaults import SHORT_ID_SIZE
 lazy from core.containers.description import Description
@@ -22,7 +22,7 @@ LABEL = re.compile("[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?")
 
 
 def dns_names(
-    container: Description, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
+    container: Description, domain: str, *, aliases: Collection[str] = (), derived_name: str | None = None
 ) -> tuple[str, ...]:
     """Return the absolute DNS names of a container. Reverse lookups return the first.
 
@@ -48,7 +48,7 @@ def dns_names(
         names.append(_completed(short, group, domain))
     if name and short == name:
         names.append(_completed(name, domain, domain))
-    if container.service:
+    if service_name(container, aliases):
         names.append(f"{container.service}.{group}")
     # The runtimes add these to the aliases themselves.
     implied = (name, container.hostname.name, container.id[:SHORT_ID_SIZE])
@@ -67,13 +67,33 @@ def project_names(container: Description, domain: str, aliases: Iterable[str]) -
     return tuple(dict.fromkeys(f"{name}." for name in names if "." in name and not _is_within(f".{name}.", domain)))
 
 
-def network_names(container: Description, network: str, aliases: Iterable[str]) -> tuple[str, ...]:
+def network_names(container: Description, network: str, aliases: Collection[str]) -> tuple[str, ...]:
     """Return a container's names on a named network, as `NAME.NETWORK.`. Reverse lookups return the first."""
     hostname = "" if container.hostname.is_from_host else container.hostname.name
-    # When Compose replaces a network, it reconnects running containers without the alias for their service.
-    given = (container.name, container.service, *aliases, hostname, container.id[:SHORT_ID_SIZE])
+    given = (
+        container.name,
+        service_name(container, aliases, network),
+        *aliases,
+        hostname,
+        container.id[:SHORT_ID_SIZE],
+    )
     names = (name.rstrip(".") for name in given)
     return tuple(dict.fromkeys(f"{name}.{network_label(network)}." for name in names if name))
+
+
+def service_name(container: Description, aliases: Collection[str], network: str = "") -> str:
+    """Return a container's Compose service if that is one of its names on a network. An empty network is `weave`.
+
+    As in Docker, that needs an alias, which `use_service_name_alias: false` and `docker network connect` omit. There
+    are two exceptions, if Compose has set no aliases at all: the proxy attaches containers to `weave` without any, and
+    Compose drops them when it replaces one of the project's own networks.
+    """
+    if container.service in aliases:
+        return container.service
+    final_name = container.name.partition("_")[2] if TEMPORARY.fullmatch(container.name) else container.name
+    has_aliases_of_compose = final_name in aliases
+    is_exception = not network or network.startswith(f"{container.project}_")
+    return container.service if is_exception and not has_aliases_of_compose else ""
 
 
 def network_label(network: str) -> str:
@@ -89,7 +109,7 @@ def needed_names(container: Description, domain: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(f"{service}.{domain}".lower() for service in container.depends_on if container.project))
 
 
-def reserved_names(container: Description, domain: str, aliases: Iterable[str] = ()) -> tuple[str, ...]:
+def reserved_names(container: Description, domain: str, aliases: Collection[str] = ()) -> tuple[str, ...]:
     """Return the names of a container's service and those in its group, absolute and in lower case.
 
     While the container is stopped, they must not resolve to the containers of another project or group.

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from core.component import Component
 from core.containers.description import Endpoint, RelaySettings
+from core.containers.names import service_name
 from core.containers.tracker import Container, Tracker
 from core.context import Context
 from core.defaults import BUILTIN_NETWORKS, ENDPOINT, GATEWAY_NETWORK
@@ -23,7 +24,7 @@ class Member(NamedTuple):
     name: str
     service: str
     names: tuple[str, ...]
-    """Its name, hostname and aliases. On a network with relays, its service needs no alias."""
+    """Its name, hostname and aliases. On a network with relays, its service may need no alias."""
     addresses: tuple[str, ...]
     """Empty while it is stopped."""
 
@@ -153,7 +154,7 @@ def _memberships(container: Container) -> Iterator[tuple[str, Member]]:
     own = (description.name, *(() if description.hostname.is_from_host else (description.hostname.name,)))
     for item in container.endpoints:
         if item.network not in BUILTIN_NETWORKS and item.network != GATEWAY_NETWORK:
-            service = description.service if item.has_relay else ""
+            service = service_name(description, item.aliases, container.named_network(item)) if item.has_relay else ""
             names = tuple(dict.fromkeys(name.lower() for name in (*own, service, *item.aliases) if name))
             record = container.attachments.get(item.holder)
             cidrs = record.addresses if record is not None else () if item.is_ours else (item.cidr, item.ipv6_address)

@@ -185,6 +185,5 @@ def _routes(network: Json, options: Json, subnets: Sequence[Subnet]) -> tuple[tu
 def _names(request: Json, domain: str) -> tuple[str, ...]:
     """Return the DNS names of a container. Podman passes its hostname and its Compose service as aliases."""
     container = parse_container({"Id": request.get("container_id"), "Name": request.get("container_name")})
-    return dns_names(
-        named(container, domain), domain, aliases=map(str, _list(part(request, "network_options"), "aliases"))
-    )
+    aliases = tuple(map(str, _list(part(request, "network_options"), "aliases")))
+    return dns_names(named(container, domain), domain, aliases=aliases)

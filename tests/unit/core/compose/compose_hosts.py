@@ -100,7 +100,8 @@ class ComposeHosts:
                 endpoints.append(Endpoint(network.removeprefix("bridge:"), cidr=cidr, aliases=(service, *aliases)))
             else:
                 holder = f"{ENDPOINT}{number:x}{index}"
-                endpoints.append(host.plug(holder, cidr, network, is_named=network not in FLAT, aliases=aliases))
+                given = (*filter(None, (service,)), *aliases)
+                endpoints.append(host.plug(holder, cidr, network, is_named=network not in FLAT, aliases=given))
         is_member = any(item.is_ours for item in endpoints)
         description = Description(f"{number:02x}" * 32, name, READY, is_member, tuple(endpoints), project, service)
         container = ComposeContainer(host, description, addresses)

@@ -1,5 +1,7 @@
 """Tests a container's aliases, group and reserved names. The tests of the Docker proxy cover its other names."""
 
+from dataclasses import replace
+
 import pytest
 
 from adapters.shared.docker.container import ONE_OFF, parse_container
@@ -73,9 +75,29 @@ def test_names_with_dots_outside_the_domain_belong_to_the_project() -> None:
     assert project_names(container(hostname="mail.example.com"), DOMAIN, aliases) == ()
 
 
-def test_service_has_its_name_on_a_named_network_without_an_alias() -> None:
-    assert network_names(container(), "back", ())[:2] == ("shop-db-1.back.", "DB.back.")
-    assert "DB.back." not in network_names(container(**{ONE_OFF: "True"}), "back", ())
+@pytest.mark.parametrize(
+    ("network", "aliases", "has_name"),
+    [
+        pytest.param("proxy", ("shop-db-1", "DB"), True, id="created by Compose"),
+        pytest.param("proxy", ("shop-db-1",), False, id="withheld"),
+        pytest.param("shop_back", ("shop-db-1", "sql"), False, id="withheld on an own network"),
+        pytest.param("proxy", ("e3" * 6,), False, id="connected by hand"),
+        pytest.param("shop_back", ("e3" * 6,), True, id="reconnected by Compose"),
+    ],
+)
+@pytest.mark.parametrize("name", ["shop-db-1", "0123456789ab_shop-db-1"])
+def test_service_has_its_name_where_compose_gives_it_that_alias(
+    name: str, network: str, aliases: tuple[str, ...], has_name: bool
+) -> None:
+    service = replace(container(**{COMPOSE_PROJECT: "shop"}), name=name)
+    assert (f"DB.{network}." in network_names(service, network, aliases)) == has_name
+
+
+def test_service_can_withhold_its_name_on_weave_and_a_one_off_container_has_none() -> None:
+    assert "DB.weave.local." in dns_names(container(), DOMAIN)
+    assert "DB.weave.local." not in dns_names(container(), DOMAIN, aliases=("shop-db-1",))
+    one_off = container(**{COMPOSE_PROJECT: "shop", ONE_OFF: "True"})
+    assert "DB.shop_back." not in network_names(one_off, "shop_back", ())
 
 
 @pytest.mark.parametrize(
