@@ -76,3 +76,26 @@ def test_no_release_widens_an_export_and_it_hides_no_program(lab: Lab, tmp_path:
     assert server_at(lab, "B", at_a) == server_at(lab, "A", at_b) == ""
     database.kill()
     database.communicate()
+
+
+@pytest.mark.nightly("a further path of the way back")
+def test_export_on_all_hosts_stays_open_on_the_way_back_and_keeps_the_address(lab: Lab, tmp_path: Path) -> None:
+    old, (at_a, at_b) = released_weave(PREVIOUS, tmp_path), (lab.address("A", "B"), lab.address("B", "A"))
+    export = ("weave", "service", "export", "db", "5432", "--on", "all", "--to", DB)
+    run(lab, "A", "weave", "launch", "--docker-api=", f"--name={peer_name(NAME, 'A')}")
+    run(lab, "A", "weave", "attach", f"{DB}/12", lab.namespace("A", "db").path)
+    database = lab.start("A.db", sys.executable, "-c", SERVER, DB)
+    run(lab, "A", *export)
+    run(lab, "B", old, "launch", "--docker-api=", f"--name={peer_name(NAME, 'B')}", at_a)
+    eventually(lambda: server_at(lab, "B", at_a) == server_at(lab, "B", at_b) == DB)
+
+    run(lab, "A", *export)
+    refusal = lab.run("A", *(word.replace("5432", "5433").replace("db", "new") for word in export))
+    assert (refusal.returncode, "--masquerade" in refusal.stderr) == (1, True)
+
+    for weave in (old, "weave"):
+        run(lab, "A", weave, "upgrade", "--force")
+        eventually(lambda: server_at(lab, "B", at_a) == server_at(lab, "B", at_b) == DB)
+        assert "keeps the client's address" in run(lab, "A", weave, "service", "ls")
+    database.kill()
+    database.communicate()
