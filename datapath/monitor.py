@@ -54,6 +54,7 @@ NETCONFMSG_SIZE = 4
 NETCONFA_IFINDEX, NETCONFA_FORWARDING, NETCONFA_RP_FILTER = 1, 2, 3
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
+LOOPBACK_INDEX = 1
 OUR_PREFIX = HOST_IFNAME_PREFIX
 OUR_TABLES = (
     OVERLAY_FIREWALL_TABLE,
@@ -87,10 +88,10 @@ class Monitor:
     - One of our links, or a bridge with a default name of Docker or Podman, has changed. The kernel also reports link
       changes that are irrelevant to us, so each link is compared with its last known state.
     - A container whose policies cover all its interfaces has got another veth pair.
-    - An IPv4 address was deleted from any interface, or any address was deleted from our bridge.
-    - Our bridge or the overlay port has got an address.
+    - Any interface has got or lost an IPv4 address.
+    - Our bridge has got or lost any address, or the overlay port has got one.
     - Our bridge has got a tc filter, or has lost one or a qdisc. Its programs may no longer block IPv6.
-    - IP forwarding was disabled on the host, or `rp_filter` on the host or our bridge.
+    - IP forwarding was enabled or disabled on the host, or `rp_filter` was disabled on the host or our bridge.
     - One of `OUR_TABLES` has changed, other than by a new element, or our routing rule was deleted.
     - The FORWARD chain of iptables-nft has a new policy, or has lost a rule.
     - An IPsec policy or SA was deleted.
@@ -162,7 +163,8 @@ class Monitor:
             # The source address for packets to neighbours may have changed.
             is_ours = body[0] == socket.AF_INET or _name_of(_index_of_address(body)) == self._bridge
         elif kind == rtnl.RTM_NEWADDR:
-            is_ours = _name_of(_index_of_address(body)) in (self._bridge, self._port)
+            # The address may lie in an overlay subnet, or make a new bridge a router.
+            is_ours = body[0] == socket.AF_INET or _name_of(_index_of_address(body)) in (self._bridge, self._port)
         elif kind in TC_CHANGES:
             # The filters of a shared block have the index -1.
             index = TCMSG.unpack_from(body)[1]
@@ -170,15 +172,19 @@ class Monitor:
         elif kind == rtnl.RTM_DELRULE:
             is_ours = egress_policy.is_our_routing_rule(interfaces.parse_rule(body))
         else:
-            is_ours = kind == rtnl.RTM_NEWNETCONF and self._disables_our_setting(body[NETCONFMSG_SIZE:])
+            is_ours = kind == rtnl.RTM_NEWNETCONF and self._changes_our_setting(body[NETCONFMSG_SIZE:])
         return HOST_SCOPE if is_ours else NOTHING
 
-    def _disables_our_setting(self, settings: bytes) -> bool:
-        """Return whether the attributes of a notification about sysctls turn off one that we need."""
+    def _changes_our_setting(self, settings: bytes) -> bool:
+        """Return whether the attributes of a notification about sysctls concern one that we depend on."""
         index = value_of(settings, NETCONFA_IFINDEX)
         lacks_rp_filter = value_of(settings, NETCONFA_RP_FILTER) == DISABLED
+        is_about_forwarding = bool(value_of(settings, NETCONFA_FORWARDING))
         if index == ALL_INTERFACES:
-            return lacks_rp_filter or value_of(settings, NETCONFA_FORWARDING) == DISABLED
+            return lacks_rp_filter or is_about_forwarding
+        if int.from_bytes(index, sys.byteorder) == LOOPBACK_INDEX:
+            # `datapath.firewall.forwarding` says why this stands for the switch of IPv6.
+            return is_about_forwarding
         return lacks_rp_filter and _name_of(int.from_bytes(index, sys.byteorder)) == self._bridge
 
     def _read_all(self) -> None:

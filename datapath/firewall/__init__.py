@@ -9,7 +9,7 @@ The tables drop the following traffic:
 - `weave-guard`: Unencrypted VXLAN between hosts.
 - `weave-edge`: Traffic that an exposed host must not forward. In the families `arp` and `bridge`, the host's ARP
   replies for overlay addresses on a linked bridge.
-- `weave-forwarding`: Strangers' traffic to private addresses.
+- `weave-forwarding`: Routed traffic that is not the overlay's, while only weavenet has turned forwarding on.
 - `weave-services` and `weave-ports`: Container traffic with loopback addresses, and outside clients with an overlay
   address if an export keeps the client's address.
 - `weave-policy`: Denied traffic to external addresses.

@@ -1,95 +1,168 @@
-"""Turns IP forwarding on without making the host a router for strangers, with the table `weave-forwarding`.
+"""Turns IP forwarding on for the overlay alone, and off again. The host routes nothing else because of weavenet.
 
-Forwarding is one switch for the whole host. Once it is on, another customer on the provider's segment can add a route
-through the host, and reach its private networks. If weavenet has turned it on, the table therefore drops new packets
-from public to private addresses that arrive on an interface with a default route, unless DNAT has translated them.
-Whoever turns forwarding on before us has meant the host to route, and is left alone.
+Forwarding is one switch for the whole host, so while it is ours, the table `weave-forwarding` drops all other routed
+traffic (`datapath.firewall.forwarding_table`). The switch stops being ours when the administrator or another program
+turns it on too. They then decide what is routed, as they would without weavenet.
 
-The table stays after the last exposed address has gone, until `weave reset`. That we have turned forwarding on is
-recorded in a sysctl, which survives a flush of the ruleset and ends at a reboot, exactly like the switch itself.
+To see that happen, we set the switch to 2, which the kernel treats like 1. Everybody else writes 1, and Docker and
+netavark do so only if they find another value. That also matters at a boot, when the agent starts first: Docker sets
+the policy of its chain `FORWARD` to `DROP` only if it has changed the switch.
+
+Administrators may use 2 as well, so a sysctl records that it was us. Like the switch itself, that record survives a
+flush of the ruleset, and ends at a reboot.
+
+All functions can raise OSError. Source: libnetwork/drivers/bridge/setup_ip_forwarding.go of Docker;
+`devinet_sysctl_forward` and `addrconf_fixup_forwarding` of Linux.
 """
 
+import contextlib
 import socket
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from pathlib import Path
 
+from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.nat_objects import NatRules
-from datapath.firewall import hooks, writer
-from datapath.firewall.expressions import DROP, IS_NEW, IS_NOT_TRANSLATED, PROTOCOLS, device, range_set
-from datapath.firewall.table import Chain, Table
-from datapath.netlink import interfaces
+from datapath.firewall import forwarding_table, writer
+from datapath.firewall.forwarding_table import TABLE as TABLE
+from datapath.firewall.table import Table
 
-FAMILY, TABLE = "inet", "weave-forwarding"
-SWITCHES = {4: Path("/proc/sys/net/ipv4/ip_forward"), 6: Path("/proc/sys/net/ipv6/conf/all/forwarding")}
-IPV6_CONF = Path("/proc/sys/net/ipv6/conf")
-RECORD = Path("/proc/sys/net/ipv4/conf/lo/tag")
-"""The kernel only stores this number. Source: Documentation/networking/ip-sysctl.rst."""
-RECORD_BASE = int.from_bytes(b"we", "big") << 8
-RECORD_BITS = {4: 1, 6: 2}
+FAMILY = "inet"
+CONF = {4: Path("/proc/sys/net/ipv4/conf"), 6: Path("/proc/sys/net/ipv6/conf")}
+SWITCHES = {4: Path("/proc/sys/net/ipv4/ip_forward"), 6: CONF[6] / "all/forwarding"}
+OFF, ON, OURS = 0, 1, 2
+RECORD = CONF[4] / "lo/tag"
+"""The kernel only stores an interface's tag. Source: Documentation/networking/ip-sysctl.rst."""
+RECORD_BASE, RECORD_MASK = int.from_bytes(b"we", "big") << 8, 0xFF
+OURS_BITS = {4: 0x4, 6: 0x8}
+INHERITED_BITS = {4: 0x1, 6: 0x2}
+"""0.18.0 has set the switch to 1. Until the next boot, nobody can tell who relies on it."""
+ROUTER_TAG = RECORD_BASE | 0x80
+"""The tag of an interface that forwarded IPv4 by itself before we turned the switch on."""
 
 
 def is_on(version: int) -> bool:
-    """Return whether IP forwarding is enabled for an IP version. Raises: OSError."""
-    file = SWITCHES[version]
-    return file.exists() and file.read_text(encoding="ascii").strip() != "0"
+    """Return whether IP forwarding is enabled for an IP version."""
+    return _read(SWITCHES[version]) != OFF
 
 
-def ensure(versions: Iterable[int], nat_rules: NatRules) -> None:
-    """Enable forwarding for these IP versions, after the table that restricts it. Raises: OSError."""
+def ensure(versions: Collection[int], nat_rules: NatRules) -> None:
+    """Enable forwarding for these IP versions, after the table that restricts it, and end ours for the others."""
+    for version in _ours():
+        if version not in versions:
+            _turn_off(version)
     missing = [version for version in versions if not is_on(version)]
-    if missing:
-        bits = sum(RECORD_BITS[version] for version in {*_turned_on_by_us(), *missing})
-        RECORD.write_text(str(RECORD_BASE | bits), encoding="ascii")
-    if (wanted := _wanted(nat_rules)) is not None:
-        writer.apply(wanted)
+    for version in missing:
+        _record(version)
+    table = _table((*_ours(), *missing), nat_rules)
+    if table is None:
+        writer.remove(FAMILY, TABLE)
+    else:
+        writer.apply(table)
     for version in missing:
         _turn_on(version)
 
 
-def is_intact(versions: Iterable[int], nat_rules: NatRules) -> bool:
-    """Return whether `ensure` has nothing to do. Raises: OSError."""
+def is_intact(versions: Collection[int], nat_rules: NatRules) -> bool:
+    """Return whether `ensure` has nothing to do."""
     if not all(map(is_on, versions)):
         return False
-    wanted = _wanted(nat_rules)
-    return wanted is None or writer.is_installed(wanted)
+    table = _table(_ours(), nat_rules)
+    return not writer.exists(FAMILY, TABLE) if table is None else writer.is_installed(table)
 
 
-def remove() -> bool:
-    """Remove the table; return whether it existed. Forwarding stays on, because others may rely on it by now.
+def end() -> None:
+    """Turn off the forwarding that is ours, and remove the table unless it restricts inherited forwarding."""
+    for version in _ours():
+        _turn_off(version)
+    if not inherited():
+        remove_table()
 
-    Raises: OSError.
-    """
-    return writer.remove(FAMILY, TABLE)
+
+def remove_table() -> None:
+    """Remove the table, if there is one."""
+    writer.remove(FAMILY, TABLE)
+
+
+def inherited() -> tuple[int, ...]:
+    """Return the IP versions for which 0.18.0 has made this host a router."""
+    return tuple(version for version, bit in INHERITED_BITS.items() if _recorded_bits() & bit and is_on(version))
+
+
+def _ours() -> tuple[int, ...]:
+    recorded = (version for version, bit in OURS_BITS.items() if _recorded_bits() & bit)
+    return tuple(version for version in recorded if _read(SWITCHES[version]) == OURS)
+
+
+def _table(ours: Iterable[int], nat_rules: NatRules) -> Table | None:
+    routers = {version: _own_routers(version) for version in sorted(ours)}
+    if not routers and not inherited():
+        return None
+    return forwarding_table.build(nat_rules, routers, inherited())
+
+
+def _recorded_bits() -> int:
+    record = _read(RECORD)
+    return record & RECORD_MASK if record & ~RECORD_MASK == RECORD_BASE else 0
+
+
+def _record(version: int) -> None:
+    """Record that the switch is about to be ours, and which interfaces forward without it."""
+    _write(RECORD, RECORD_BASE | _recorded_bits() & ~INHERITED_BITS[version] | OURS_BITS[version])
+    if version == 4:
+        for name in _foreign_interfaces():
+            tag = CONF[4] / name / "tag"
+            if _read(CONF[4] / name / "forwarding") != OFF:
+                _write(tag, ROUTER_TAG)
+            elif _read(tag) == ROUTER_TAG:
+                _write(tag, 0)
+
+
+def _own_routers(version: int) -> list[str]:
+    """Return the interfaces on which the administrator has enabled forwarding without the switch."""
+    if version == 4:
+        return [name for name in _foreign_interfaces() if _read(CONF[4] / name / "tag") == ROUTER_TAG]
+    # Linux 6.17 has added this setting.
+    return [name for name in _foreign_interfaces() if _read(CONF[6] / name / "force_forwarding") != OFF]
+
+
+def _foreign_interfaces() -> list[str]:
+    return sorted(name for _, name in socket.if_nameindex() if name != "lo" and not name.startswith(HOST_IFNAME_PREFIX))
 
 
 def _turn_on(version: int) -> None:
     if version == 6:
-        for file in sorted(IPV6_CONF.glob("*/accept_ra")):
+        for file in sorted(CONF[6].glob("*/accept_ra")):
             # With forwarding on, the host ignores router advertisements unless this is 2, and would lose its default
             # route.
-            if file.parent.name not in ("all", "default") and file.read_text(encoding="ascii").strip() == "1":
-                file.write_text("2", encoding="ascii")
-    SWITCHES[version].write_text("1", encoding="ascii")
+            if file.parent.name not in ("all", "default") and _read(file) == 1:
+                _write(file, 2)
+    SWITCHES[version].write_text(str(OURS), encoding="ascii")
+    # Network managers copy this value to their interfaces, and may know only 0 and 1.
+    _write(CONF[version] / "default/forwarding", ON)
+    if version == 6:
+        # The kernel sends no notification when this switch changes from 2 to 1, but does when that enables `lo`.
+        _write(CONF[6] / "lo/forwarding", OFF)
 
 
-def _turned_on_by_us() -> tuple[int, ...]:
-    record = int(RECORD.read_text(encoding="ascii"))
-    is_ours = record & ~sum(RECORD_BITS.values()) == RECORD_BASE
-    return tuple(version for version, bit in RECORD_BITS.items() if is_ours and record & bit)
+def _turn_off(version: int) -> None:
+    routers, redirects = _own_routers(version), CONF[4] / "all/accept_redirects"
+    accepts_redirects = _read(redirects)
+    _write(SWITCHES[version], OFF)
+    # The IPv4 switch would enable ICMP redirects, which the administrator may have disabled.
+    _write(redirects, accepts_redirects)
+    for name in routers:
+        _write(CONF[version] / name / ("forwarding" if version == 4 else "force_forwarding"), ON)
 
 
-def _wanted(nat_rules: NatRules) -> Table | None:
-    if not (versions := _turned_on_by_us()):
-        return None
-    indices = interfaces.with_default_route([index for index, _ in socket.if_nameindex()])
-    uplinks = sorted(filter(None, map(interfaces.find_by_index, indices)), key=lambda link: link.name)
-    rules = [f"oifname {device(nat_rules.bridge)} accept"]
-    # With br_netfilter, the frames of a bridge's guests pass `forward` without being routed.
-    rules += [f"iifname {device(it.name)} oifname {device(it.name)} accept" for it in uplinks if it.kind == "bridge"]
-    # At boot, the default route may come later than the agent.
-    from_uplink = f"iifname {{ {', '.join(device(it.name) for it in uplinks)} }} " if uplinks else ""
-    for version in versions:
-        ranges = range_set("", version, nat_rules.sources).elements
-        ip, private = PROTOCOLS[version], f"{{ {', '.join(ranges)} }}"
-        rules.append(f"{IS_NEW} {from_uplink}{IS_NOT_TRANSLATED} {ip} saddr != {private} {ip} daddr {private} {DROP}")
-    return Table(TABLE, (Chain("forward", tuple(rules), hooks.FORWARDING),))
+def _read(file: Path) -> int:
+    """Return a setting; 0 if the kernel lacks it, or its interface has gone."""
+    try:
+        return int(file.read_text(encoding="ascii"))
+    except FileNotFoundError:
+        return 0
+
+
+def _write(file: Path, value: int) -> None:
+    """Change a setting, unless its interface has gone."""
+    with contextlib.suppress(FileNotFoundError):
+        file.write_text(str(value), encoding="ascii")

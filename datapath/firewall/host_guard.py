@@ -59,13 +59,16 @@ class Devices(NamedTuple):
     """The subnets of `NatRules.guarded` in which the host has such an address, and none for services."""
     docker_bridges: tuple[str, ...] = ()
     """Those that are not linked to ours, sorted; none if the host admits nobody."""
+    underlay_addresses: tuple[str, ...] = ()
+    """The addresses of the host's other interfaces that lie in its overlay subnets, sorted."""
 
 
 def read_devices(rules: NatRules, docker_bridge: str) -> Devices:
     """Return the host's present state. Raises: OSError."""
     bridge = interfaces.find(rules.bridge)
+    underlay = _underlay_addresses(rules, 0 if bridge is None else bridge.index)
     if bridge is None:
-        return Devices()
+        return Devices(underlay_addresses=underlay)
     linked = bridge_pairs.attached_bridges()
     _, added = bridge_addresses.assigned(bridge)
     added += (item for other in linked for item in interfaces.addresses(other.index))
@@ -75,7 +78,7 @@ def read_devices(rules: NatRules, docker_bridge: str) -> Devices:
     names = (other.name for other in interfaces.interfaces(kind="bridge")) if is_open or rules.networks else ()
     dockers = (name for name in names if name not in exempt and (name == docker_bridge or DOCKER_NAME.fullmatch(name)))
     opened = tuple(cidr for cidr in subnets if cidr not in rules.closed)
-    return Devices(is_open and bool(rules.unexposed), opened, tuple(sorted(dockers)))
+    return Devices(is_open and bool(rules.unexposed), opened, tuple(sorted(dockers)), underlay)
 
 
 def is_needed(rules: NatRules) -> bool:
@@ -137,3 +140,9 @@ def parse_subnets(listing: Listing, name: str) -> tuple[str, ...]:
 def has_docker_bridges(listing: Listing, devices: Devices) -> bool:
     """Return whether the table lists exactly the present bridges of Docker."""
     return tuple(sorted(map(str, listing.elements(DOCKER_SET)))) == devices.docker_bridges
+
+
+def _underlay_addresses(rules: NatRules, bridge_index: int) -> tuple[str, ...]:
+    subnets = [ipaddress.ip_network(cidr) for cidr in (*rules.networks, *rules.closed)]
+    own = (ipaddress.ip_interface(it.cidr).ip for it in interfaces.global_addresses() if it.index != bridge_index)
+    return tuple(sorted({str(address) for address in own if any(address in subnet for subnet in subnets)}))

@@ -4,9 +4,10 @@
 which `exports`, `prerouting`, `forward` and `input` confine all other subnets to services.
 
     settings     Has no effect. Its notes hold the fields of `NatRules` that are in no set.
-    strangers    Drops new connections from public addresses to private overlay addresses, whether those belong to
-                 containers, to services or to this host. Only a machine with a route through this host can send them,
-                 such as another customer of its provider. DNAT comes later, and is not affected.
+    strangers    Drops new connections from public addresses to this host's private overlay addresses, before DNAT.
+                 Only a machine with a route through this host can send them, such as another customer of its provider.
+                 `forward` drops those to the rest of the subnet, if they are routed to our bridge without DNAT. The
+                 host's LAN may use the same subnet, and is not affected.
     exports      Exists only for `host_guard`.
     prerouting   Likewise.
     forward      Accepts packets from our bridge. Accepts packets to our bridge if they belong to an established
@@ -40,11 +41,21 @@ masqueraded here. Those rules are never modified.
 """
 
 from collections.abc import Iterator
+from ipaddress import ip_address, ip_network
 
 from core.defaults import GATEWAY_NETWORK
 from core.kernel.nat_objects import NatRules
 from core.private_addresses import is_private_subnet
-from datapath.firewall import hooks, host_guard, loopback, masquerading, nested_subnets, private_sources, vpn_loop
+from datapath.firewall import (
+    hooks,
+    host_guard,
+    loopback,
+    masquerading,
+    nested_subnets,
+    overlay_firewall,
+    private_sources,
+    vpn_loop,
+)
 from datapath.firewall.expressions import (
     DROP,
     IS_ESTABLISHED,
@@ -85,7 +96,7 @@ def build(desired: NatRules, docker_bridge: str, devices: Devices, *, with_marks
     bridge = device(desired.bridge)
     rules: list[tuple[str, Rule]] = [
         *((SETTINGS, Noted("", note)) for note in _notes(desired, docker_bridge)),
-        *_stranger_rules(desired),
+        *_stranger_rules(desired, devices),
         *(("forward", rule) for rule in _invalid_packet_rules(desired)),
         *host_guard.rules(desired, devices),
         *(("forward", rule) for rule in _forward_rules(desired, docker_bridge, with_marks=with_marks)),
@@ -187,12 +198,23 @@ def _forward_rules(desired: NatRules, docker_bridge: str, *, with_marks: bool) -
     yield DROP
 
 
-def _stranger_rules(desired: NatRules) -> Iterator[tuple[str, str]]:
+def _stranger_rules(desired: NatRules, devices: Devices) -> Iterator[tuple[str, str]]:
     """Yield the chain and text of the rules against strangers. A subnet with public addresses is meant to be routed."""
-    from_outside = f'iifname != {device(desired.bridge)} iifname != "lo"'
+    bridge = device(desired.bridge)
+    # The first is also true for the addresses of other interfaces. The second spares one that the table predates.
+    is_for_host = "fib daddr type { local, broadcast, anycast } fib daddr . iif type != local"
     for cidr in filter(is_private_subnet, (*desired.networks, *desired.closed)):
-        is_public = private_sources.is_from_stranger(version_of(cidr))
-        yield STRANGERS, f"{destination(cidr)} {IS_NEW} {from_outside} {is_public} {DROP}"
+        is_from_stranger = f"{IS_NEW} {private_sources.is_from_stranger(version_of(cidr))}"
+        is_routed = f"oifname {bridge} iifname != {bridge} {IS_NOT_TRANSLATED}"
+        yield "forward", f"{is_routed} {destination(cidr)} {is_from_stranger} {DROP}"
+        others = (it for it in devices.underlay_addresses if ip_address(it) in ip_network(cidr))
+        to_overlay = " ".join((destination(cidr), *(destination(it, is_negated=True) for it in others)))
+        is_intrusion = f'{to_overlay} iifname != {bridge} iifname != "lo" {is_from_stranger}'
+        if overlay_firewall.can_match_source():
+            yield STRANGERS, f"{is_intrusion} {is_for_host} {DROP}"
+        else:
+            # Such a kernel has no services, whose DNAT would come before this chain.
+            yield "input", f"{is_intrusion} {DROP}"
 
 
 def _invalid_packet_rules(desired: NatRules) -> Iterator[str]:

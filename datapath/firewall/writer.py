@@ -94,7 +94,12 @@ def delete_element(family: str, table: str, name: str, element: str) -> None:
 def remove(family: str, name: str) -> bool:
     """Remove a table; return whether it existed."""
     # A failing deletion would make the kernel wait for an RCU grace period.
-    return nftables_netlink.has_table(family, name) and nftables_netlink.delete_table(family, name)
+    return exists(family, name) and nftables_netlink.delete_table(family, name)
+
+
+def exists(family: str, name: str) -> bool:
+    """Return whether the kernel has a table of this name. This starts no process."""
+    return nftables_netlink.has_table(family, name)
 
 
 def is_installed(table: Table) -> bool:

@@ -8,7 +8,7 @@ connections through the veth pair, but the host forwards no new connections to t
 
 from datapath.devices.bridge_and_vxlan import delete
 from datapath.devices.routes import underlay_mtu
-from datapath.firewall import hooks, iptables_accept, nftables_netlink, writer
+from datapath.firewall import hooks, iptables_accept, writer
 from datapath.firewall.table import Chain, Table
 from datapath.netlink import changes
 from datapath.netlink.interfaces import find, find_created
@@ -48,7 +48,7 @@ def remove() -> None:
     """Remove the link and its rules. Raises: OSError."""
     if (link := find(OUTER)) is not None:
         delete(link.index)
-    if nftables_netlink.has_table("inet", TABLE):
+    if writer.exists("inet", TABLE):
         iptables_accept.remove(*RULES)
         writer.remove("inet", TABLE)
 

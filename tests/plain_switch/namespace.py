@@ -42,6 +42,10 @@ class Namespace:
         assert result.returncode == 0, f"{self.name}: {' '.join(args)}: {result.stderr}"
         return result.stdout
 
+    def succeeds(self, *args: str) -> bool:
+        with self.entered():
+            return subprocess.run(args, capture_output=True, timeout=TIMEOUT_S, check=False).returncode == 0
+
     def ip(self, *commands: str) -> str:
         return self.run("ip", "-details", "-batch", "-", text="".join(f"{command}\n" for command in commands))
 

@@ -101,7 +101,7 @@ def test_exposed_host_also_after_a_flush_and_after_hiding(world: Internet) -> No
     world.launch("H", RANGES, "--secure")
     container, _ = world.attach("H")
     world.run("H", "weave", "expose")
-    eventually(lambda: {f"tcp {container} {WEB}", f"tcp {BEHIND} {WEB}"} <= scan(world, "N"))
+    eventually(lambda: f"tcp {container} {WEB}" in scan(world, "N"))
     assert findings(world) == set()
     world.run("H", "nft", "flush", "ruleset")
     eventually(lambda: {"weave-edge", "weave-forwarding"} <= set(world.run("H", "nft", "list", "tables").split()))

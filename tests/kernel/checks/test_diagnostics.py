@@ -5,7 +5,7 @@ import re
 import pytest
 
 from adapters.tools.lab.hosts import Lab
-from core.health.diagnostic import ERROR, OK
+from core.health.diagnostic import ERROR, OK, WARNING
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import nat
 from datapath.netns import run_in
@@ -96,16 +96,12 @@ def test_advice_for_an_oversized_mtu_is_accepted_and_ends_the_error(
         run_on_a(lab, "ip", "link", "set", "to-B", "mtu", "1500")
 
 
-@pytest.mark.parametrize("setting", ["net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"])
-def test_advice_for_disabled_forwarding_enables_it(lab: Lab, setting: str) -> None:
-    subnets = tuple(DUAL_STACK.split(","))
-    run_in(str(lab.namespace("A").path), lambda: nat.ensure(NatRules("weave", subnets, subnets)))
+def test_doctor_reports_the_forwarding_that_the_previous_release_has_enabled(lab: Lab) -> None:
+    run_on_a(lab, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.lo.tag=0x776501")
     try:
-        run_on_a(lab, "sysctl", "-qw", f"{setting}=0")
-        run_on_a(lab, "sysctl", finding_text(lab, "forwarding", ERROR).rpartition("sysctl ")[2])
-        assert finding_text(lab, "forwarding", OK)
+        assert "0.18.0 has enabled IPv4 forwarding" in finding_text(lab, "routing", WARNING)
     finally:
-        run_in(str(lab.namespace("A").path), nat.remove)
+        run_on_a(lab, "sysctl", "-qw", "net.ipv4.conf.lo.tag=0")
 
 
 def test_advice_for_strict_rp_filter_works_for_a_bridge_with_a_dot(lab: Lab) -> None:

@@ -1,16 +1,17 @@
 """Tests that the rules against strangers and local users leave other traffic alone."""
 
-from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
 
 from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.nat_objects import NatRules
-from datapath.firewall import agent_ports, forwarding, nat
+from datapath.firewall import agent_ports, nat, overlay_firewall
 from datapath.firewall.agent_ports import ContainerBridges
 from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import Namespace, ip
+from tests.kernel.firewall.neighbours import neighbours as neighbours
+from tests.kernel.firewall.neighbours import pings
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [NEEDS_PRIVILEGES, pytest.mark.quick]
@@ -18,39 +19,42 @@ SOURCES = ("10.0.0.0-10.255.255.255",)
 NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
 
 
-@pytest.fixture
-def neighbours(host: Namespace) -> Iterator[dict[str, Namespace]]:
-    """A machine at `.2` on each interface of the host, whose default route uses `uplink`."""
-    subnets = {"uplink": "203.0.113", "campus": "198.51.100", "lan": "10.1.0", "weave": "192.0.2"}
-    machines = {name: Namespace() for name in subnets}
-    try:
-        for name, subnet in subnets.items():
-            ip(host, f"link add {name} up type veth peer name eth0 netns {machines[name].name}")
-            ip(host, f"address add {subnet}.1/24 dev {name}")
-            ip(machines[name], "link set eth0 up", f"address add {subnet}.2/24 dev eth0")
-            ip(machines[name], f"route add default via {subnet}.1")
-        ip(host, "route add default via 203.0.113.2")
-        # A new namespace inherits this setting.
-        host.sh("sysctl", "-w", "net.ipv4.ip_forward=0")
-        yield machines
-    finally:
-        for machine in machines.values():
-            machine.remove()
-
-
-def pings(machine: Namespace, address: str) -> bool:
-    return machine.sh("ping", "-nc1", "-W1", address).returncode == 0
-
-
-def test_forwarding_is_restricted_only_on_uplinks(host: Namespace, neighbours: dict[str, Namespace]) -> None:
-    host.run(lambda: forwarding.ensure((4,), NatRules("weave", (), (), sources=SOURCES)))
-    assert pings(neighbours["campus"], "10.1.0.2")
-    assert not pings(neighbours["uplink"], "10.1.0.2")
-
-
 def test_exposed_public_subnet_is_routed_for_everybody(host: Namespace, neighbours: dict[str, Namespace]) -> None:
     host.run(lambda: nat.ensure(NatRules("weave", ("192.0.2.0/24",), (), sources=SOURCES)))
     assert pings(neighbours["uplink"], "192.0.2.2")
+
+
+@pytest.mark.parametrize("has_fib", [True, False])
+def test_strangers_reach_the_hosts_other_addresses_in_an_overlay_subnet_but_not_the_overlay(
+    host: Namespace, neighbours: dict[str, Namespace], has_fib: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not has_fib:
+        monkeypatch.setattr(overlay_firewall, "can_match_source", lambda: False)
+    ip(
+        host,
+        "address add 10.32.0.1/12 dev weave",
+        "address add 10.46.0.5/32 dev uplink",
+        "address add 10.46.0.6 dev lo",
+    )
+    ip(neighbours["weave"], "address add 10.32.0.2/12 dev eth0")
+    host.run(lambda: nat.ensure(NatRules("weave", ("10.32.0.0/12",), (), sources=SOURCES)))
+    assert host.run(nat.observe).is_intact
+    reached = [it for it in ("10.46.0.5", "10.46.0.6", "10.32.0.1", "10.32.0.2") if pings(neighbours["uplink"], it)]
+    assert reached == ["10.46.0.5", "10.46.0.6"]
+    assert pings(neighbours["lan"], "10.32.0.2")
+    ip(host, "address add 10.46.0.7/32 dev uplink")
+    assert pings(neighbours["uplink"], "10.46.0.7") == has_fib, "a new address must not depend on the agent"
+    assert not host.run(nat.observe).is_intact
+
+
+def test_frames_that_the_host_only_bridges_pass(host: Namespace, neighbours: dict[str, Namespace]) -> None:
+    if host.sh("sysctl", "-w", "net.bridge.bridge-nf-call-iptables=1").returncode:
+        pytest.skip("this kernel lacks br_netfilter")
+    ip(host, "link add br0 up type bridge", "link set uplink master br0", "link set lan master br0")
+    ip(neighbours["uplink"], "route add 10.1.0.2 dev eth0")
+    ip(neighbours["lan"], "route add 203.0.113.2 dev eth0")
+    host.run(lambda: nat.ensure(NatRules("weave", ("10.1.0.0/16",), (), sources=SOURCES)))
+    assert pings(neighbours["uplink"], "10.1.0.2")
 
 
 @pytest.mark.usefixtures("neighbours")

@@ -8,7 +8,7 @@ All of it consists of namespaces that the test creates.
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tests.docker.versions.both_dockers import unstarted_host
@@ -23,7 +23,7 @@ OUTSIDE, ROUTER = "203.0.113.1", "198.18.9.254"
 class Site:
     host: DockerHost
     namespace: Namespace
-    """The host's."""
+    """The host's, until it boots again."""
     lan: Namespace
     """A machine on the host's LAN."""
     number: int
@@ -65,6 +65,17 @@ def internet(docker: str, host_count: int, directory: Path) -> Iterator[Internet
             sites.append(Site(host, namespace, stack.enter_context(closing(Namespace("LAN"))), number))
             _connect(sites[-1], outside)
         yield Internet(outside, tuple(sites))
+
+
+def boot(network: Internet, site: Site) -> None:
+    """Cut a host's power, and start it again with its links, but without forwarding, Docker or an agent."""
+    network.outside.ip(f"link delete site{site.number}")
+    site.lan.ip("link delete eth0")
+    site.host.cut_power()
+    with closing(Namespace(site.host.name, f"/proc/{site.host.pid}/ns/net")) as namespace:
+        # A new namespace inherits this setting.
+        namespace.sysctl({"ipv4/ip_forward": 0})
+        _connect(replace(site, namespace=namespace), network.outside)
 
 
 def _connect(site: Site, outside: Namespace) -> None:
