@@ -177,6 +177,7 @@ def test_plugin_does_not_start_a_stopped_socket_activated_daemon(
     a._start()
 
 
+@pytest.mark.nightly("off the main path")
 def test_stop_removes_the_network_and_plugin_sockets_and_launch_restores_them(
     pair: tuple[PluginHost, PluginHost],
 ) -> None:

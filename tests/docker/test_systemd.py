@@ -136,6 +136,7 @@ def test_upgrade_moves_a_standalone_agent_into_the_systemd_unit(host: SystemdHos
     assert json.loads(host.run("cat", "/etc/weave/launch"))["variables"]["WEAVE_MTU"] == "1300"
 
 
+@pytest.mark.nightly("restarts real agents many times")
 def test_unit_restart_keeps_the_helper_processes_and_unit_stop_kills_them(host: SystemdHost) -> None:
     host.run("systemctl", "start", "docker.socket")
     settings = host.disk / "etc/default/weave"

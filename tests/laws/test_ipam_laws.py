@@ -305,6 +305,7 @@ def test_mutant_that_deletes_confirmed_grants_is_detected(monkeypatch: pytest.Mo
         chain_two_grants()
 
 
+@pytest.mark.nightly("it tests the law itself")
 def test_mutant_that_extends_claims_to_the_next_known_claim_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     """Mutant: like Weave Net's tokens, a claim extends to the next locally known claim instead of its own end."""
     view = ring.Ring.view

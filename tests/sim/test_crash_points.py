@@ -64,6 +64,7 @@ def test_crash_point_scenario_replays_with_the_same_trace_hash() -> None:
     assert play(report.scenario).proof == report.proof
 
 
+@pytest.mark.nightly("it tests the check itself")
 def test_crash_points_detect_a_response_sent_before_its_write_is_durable() -> None:
     def release_early(self: PendingWrites) -> None:
         while self._waiting:

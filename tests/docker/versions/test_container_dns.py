@@ -87,6 +87,7 @@ def servers(host: DockerHost, container: str) -> list[str]:
     return [line.split()[1] for line in host.dns_servers(container) if line.startswith("nameserver")]
 
 
+@pytest.mark.nightly("a comparison of the three ways to attach")
 def test_proxy_plugin_and_all_containers_register_the_same_dns_names(host: DockerHost) -> None:
     def records() -> dict[str, list[str]]:
         by_address: dict[str, list[str]] = {}
@@ -134,6 +135,7 @@ def test_dns_groups_separate_compose_projects_and_doctor_reports_name_clashes(ho
     assert "cache.weave.local resolves to containers of several Compose projects: blog, shop" in finding
 
 
+@pytest.mark.nightly("off the main path")
 def test_own_hostname_and_custom_resolv_conf_survive_an_agent_stop(host: DockerHost) -> None:
     host("sh", "-c", f"echo nameserver {UPSTREAM} >/run/mounted.conf")
     mount, shared = "-v/run/mounted.conf:/etc/resolv.conf:ro", "-hes.weave.local"

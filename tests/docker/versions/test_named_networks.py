@@ -54,6 +54,7 @@ def refusal(host: DockerHost, *command: str) -> str:
     return result.stderr
 
 
+@pytest.mark.nightly("off the main path")
 def test_a_container_has_its_plain_address_in_its_hosts_file_until_it_leaves_the_network(pair: Pair) -> None:
     host = pair[0]
     host(*CREATE, "first")

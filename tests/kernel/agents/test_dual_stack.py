@@ -148,6 +148,7 @@ def test_large_ipv6_packets_and_tcp_cross_two_fastdp_hops(line: Line) -> None:
     check_large_packets_and_tcp(line)
 
 
+@pytest.mark.nightly("a further variant")
 def test_sleeve_carries_ipv4_and_ipv6(sleeve_line: Line) -> None:
     sleeve_line.wait_for_transport("sleeve")
     check_all_reach_each_other(sleeve_line)

@@ -210,6 +210,7 @@ def test_duplicate_peer_name_is_refused_on_both_sides_and_retries_back_off(mixed
     assert "established" not in connections_of("N")
 
 
+@pytest.mark.nightly("the simulator covers it")
 def test_ip_range_mismatch_is_reported_and_each_host_allocates_from_its_own(mixed: Lab) -> None:
     assert mixed.attach("B", "b", "net:default")
     init = f"seed={peer_name(mixed.file.name, 'R')}"

@@ -71,6 +71,7 @@ def test_frames_cross_ipv4_and_ipv6_underlay_hops(line: Lab) -> None:
         assert reaches(line, location, target, "-s", "10000")
 
 
+@pytest.mark.nightly("a further variant")
 def test_killed_relay_agent_loses_no_packets_on_an_ipv6_underlay(line: Lab) -> None:
     eventually(lambda: reaches(line, "A.a", address(line, "C", "c")), "a path through the relay")
     flow = Pings(str(line.namespace("A", "a").path), address(line, "C", "c"))

@@ -73,6 +73,7 @@ def kill_and_launch(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("restart", [upgrade, kill_and_launch])
+@pytest.mark.nightly("CI upgrades the sleeve from the previous release")
 def test_sleeve_loses_no_packets_during_an_agent_upgrade_or_crash(lab: Lab, restart: Callable[[Lab], None]) -> None:
     targets = {"through": "C.c", "to": "B.b"}
     flows = {

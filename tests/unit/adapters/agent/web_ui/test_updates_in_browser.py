@@ -174,6 +174,7 @@ def test_phone_scrolls_to_the_details_of_a_tapped_row_and_keeps_the_focus_clear_
             assert is_visible(tab, "document.activeElement"), tab.evaluate("document.activeElement.innerText")
 
 
+@pytest.mark.nightly("off the main path")
 def test_one_browser_has_all_sessions_and_a_further_tab_explains_the_limit(
     tab: Browser, monkeypatch: pytest.MonkeyPatch
 ) -> None:
