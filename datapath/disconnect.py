@@ -7,7 +7,7 @@ open. The bridge stays too, so local containers still reach each other.
 from contextlib import closing
 
 from datapath.devices import bridge_and_vxlan, bridge_link, exposed_addresses
-from datapath.firewall import published_ports, services
+from datapath.firewall import forwarding, published_ports, services
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from datapath.ipsec.esp import Esp
@@ -24,6 +24,7 @@ def disconnect_host(bridge_name: str, vxlan_port: int) -> None:
         # This also ends the connections that are already translated, and the routing of an exposed host.
         for address in tuple(exposed_addresses.observe(bridge)):
             exposed_addresses.remove(address)
+    forwarding.end()
     bridge_link.remove_all()
     # The tunnel goes first, so that it never runs without its IPsec policies.
     Esp(vxlan_port, secret_of=lambda _: None).remove_all()
