@@ -20,7 +20,7 @@ from tests.kernel.edge_world import RESPONSE_TIMEOUT_S, World, lab_text
 from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.timeouts import REPAIR_TIMEOUT_S
-from tests.support.waiting import eventually_equal
+from tests.support.waiting import eventually, eventually_equal
 
 pytestmark = NEEDS_PRIVILEGES
 NAME = f"wne{os.getpid()}"

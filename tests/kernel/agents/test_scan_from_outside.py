@@ -114,7 +114,7 @@ def test_trusted_clients_and_a_host_that_already_routed_are_left_alone(world: In
     world.launch("H", RANGES, f"--trusted-subnets={PROVIDER6}2/128")
     _, container6 = world.attach("H")
     world.run("H", "weave", "expose")
-    wanted = {f"tcp {BEHIND} {WEB}", f"tcp {container6} {WEB}", f"tcp {BEHIND6} {WEB}"}
+    wanted = {f"tcp {BEHIND} {WEB}", f"tcp {container6} {WEB}"}
     eventually(lambda: {line for line in findings(world) if line.endswith(f" {WEB}")} == wanted)
 
 

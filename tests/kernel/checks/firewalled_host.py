@@ -12,7 +12,7 @@ from core.health.diagnostic import Finding
 from core.kernel.nat_objects import Listener, NatRules, Services
 from datapath.checks.foreign_rules import foreign_findings
 from datapath.checks.host_firewall.traffic import Mesh
-from datapath.firewall import bridge_accept, nat, services
+from datapath.firewall import bridge_accept, forwarding, nat, services
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.stale_udp_flows import StaleUdpFlows
 from tests.kernel.agents.firewalld import Firewalld
@@ -71,14 +71,16 @@ class FirewalledHost:
         self._functions += f'firewall-cmd() {{ {shlex.join(firewalld.client)} "$@"; }}\n'
 
     def add_bridge(self, name: str, prefix: str) -> Namespace:
-        """Add a bridge with the address `PREFIX.1`, and return a container on it with `PREFIX.2`."""
+        """Add a bridge with the address `PREFIX.1`, and return a container on it with `PREFIX.2`, as Docker does."""
         container = Namespace()
         self._stack.callback(container.remove)
         self.run(f"""
+            sysctl -qw net.ipv4.ip_forward=1
             ip link add {name} up type bridge; ip addr add {prefix}.1/24 dev {name}
             ip link add master {name} up type veth peer name eth0 netns {container.name}
             ip -n {container.name} addr add {prefix}.2/24 dev eth0; ip -n {container.name} link set eth0 up
             ip -n {container.name} route add default via {prefix}.1""")
+        self.namespace.run(forwarding.remove_table)
         return container
 
     def publish_port(self) -> None:
