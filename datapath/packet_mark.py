@@ -11,18 +11,21 @@ value never changes.
                                                     `may_leave_by_plain_port`
     27   DENIED     eBPF `defer`                    `egress_policy`                 `egress_policy`
     27   ACCEPTED   `nat`, `services`               `iptables_accept`               `nat`, `services`
+    27   JUDGED     `published_clients`             eBPF `hidden_client`
     28   OURS       eBPF `leave`, `leave_direct`;   `overlay_firewall`,
                     `vxlan_bypass`, on its probes   `overlay_firewall_by_ipsec`
     28   ROUTED_IN  `nat`                           eBPF `is_from_stack`
 
 The names without "eBPF" are modules in `datapath.firewall`, except for `datapath.bpf.vxlan_bypass`.
 
-The two meanings of bit 27 belong to different netfilter hooks:
+The three meanings of bit 27 belong to different netfilter hooks:
 
 - `DENIED` is set only together with `PENDING`, on a packet that enters the host's stack. In the hook `prerouting`, the
   chain `judge` clears both bits or drops the packet. If that chain is missing, the routing rule for `PENDING` drops
   the packet before it is forwarded.
 - `ACCEPTED` is set, read and cleared within the hook `forward`, which comes later.
+- `JUDGED` is set later still, or on the host's own packets, which pass neither hook. The kernel clears it when the
+  packet enters the container.
 
 Bit 28 is never cleared. Instead, each meaning is set only after the other one has been read:
 
@@ -51,6 +54,8 @@ DENIED = 1 << 27
 """The policies deny the packet with its present addresses, which is final for a reply."""
 ACCEPTED = 1 << 27
 """One of our nftables tables accepts the packet, so our rules in the iptables FORWARD chain accept it too."""
+JUDGED = 1 << 27
+"""The table `weave-policy` has let the packet pass to a published port of a container on Docker's bridge."""
 OURS = 1 << 28
 """Our eBPF programs send the packet by VXLAN. The bit survives encapsulation, and unprivileged users cannot set it."""
 ROUTED_IN = 1 << 28

@@ -9,6 +9,8 @@ from core.types import PORT_MAX, Address, address_of, address_text, is_v4, subne
 
 PUBLISHED_MAX = 32
 """The bindings that are described. A container may publish a range of thousands, each for IPv4 and for IPv6."""
+RANGES_MAX = 128
+"""The ranges that describe all bindings of a container that has more. They take up to 8 KiB of its fact."""
 WILDCARDS = (address_of("0.0.0.0"), address_of("::"))
 LOOPBACK = (subnet_of("127.0.0.0/8"), subnet_of("::1/128"))
 
@@ -28,6 +30,23 @@ class PublishedPort(NamedTuple):
         return self.address == address or (self.address in WILDCARDS and is_v4(self.address) == is_v4(address))
 
 
+class PublishedRange(NamedTuple):
+    """Bindings of consecutive host ports to consecutive ports. Its text is that of the first, and their number."""
+
+    address: Address
+    host_port: int
+    port: int
+    protocol: str
+    size: int = 1
+
+    def split(self, edges: Iterable[int]) -> Iterator[PublishedRange]:
+        """Yield its parts, so that each of these ports of the container begins one."""
+        end = self.port + self.size
+        inner = (edge for edge in edges if self.port < edge < end)
+        for first, following in pairwise(sorted({self.port, *inner, end})):
+            yield self._replace(host_port=self.host_port + first - self.port, port=first, size=following - first)
+
+
 def is_loopback(address: Address) -> bool:
     """Return whether only the host itself reaches an address."""
     return any(address in block for block in LOOPBACK)
@@ -42,6 +61,28 @@ def published_texts(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]
 def may_omit(texts: Sequence[str], host_port: int = PORT_MAX) -> bool:
     """Return whether a result of `published_texts` may lack a binding of a host's port; by default, of any port."""
     return len(texts) >= PUBLISHED_MAX and all(last.host_port <= host_port for last in published_ports(texts[-1:]))
+
+
+def range_texts(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
+    """Return all bindings as ranges; nothing if `published_texts` has them all, or even the ranges are too many."""
+    ports = list(published_ports(map(" ".join, bindings)))
+    ranges = _joined(ports)
+    if len(ports) < PUBLISHED_MAX or len(ranges) > RANGES_MAX:
+        return ()
+    return tuple(f"{address_text(it.address)} {it.host_port} {it.port}/{it.protocol} {it.size}" for it in ranges)
+
+
+def all_published(texts: Sequence[str], ranges: Sequence[str]) -> tuple[PublishedRange, ...] | None:
+    """Return all bindings, given the results of `published_texts` and `range_texts`; None if some are unknown."""
+    if not may_omit(texts):
+        return tuple(_joined(published_ports(texts)))
+    found: list[PublishedRange] = []
+    for binding, _, number in (text.rpartition(" ") for text in ranges):
+        first, size = next(published_ports([binding]), None), whole_number(number, 1, PORT_MAX)
+        if first is None or size is None:
+            return None
+        found.append(PublishedRange(*first, size))
+    return tuple(found) or None
 
 
 def udp_ranges(bindings: Iterable[tuple[str, str, str]]) -> tuple[str, ...]:
@@ -75,3 +116,17 @@ def published_ports(texts: Iterable[str]) -> Iterator[PublishedPort]:
                 yield PublishedPort(address_of(address), host_port, port, protocol)
         except ValueError:
             continue
+
+
+def _joined(bindings: Iterable[PublishedPort]) -> list[PublishedRange]:
+    ranges: list[PublishedRange] = []
+    for binding in sorted(dict.fromkeys(bindings), key=lambda it: (it.protocol, it)):
+        if ranges and _following(ranges[-1]) == binding:
+            ranges[-1] = ranges[-1]._replace(size=ranges[-1].size + 1)
+        else:
+            ranges.append(PublishedRange(*binding))
+    return ranges
+
+
+def _following(ports: PublishedRange) -> PublishedPort:
+    return PublishedPort(ports.address, ports.host_port + ports.size, ports.port + ports.size, ports.protocol)

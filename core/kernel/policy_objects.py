@@ -32,6 +32,12 @@ a banned client would pass as replies to those of its server."""
 HOST_RESOLVERS = ClassId(0xFFFF_FFFD)
 """Nor has any address this class. An egress set has a rule for it if it allows some external address, and queries to
 the host's DNS servers then need no other rule."""
+RELAYED_PORTS = ClassId(0xFFFF_FFFC)
+"""Nor this one. In an ingress set, its rules list the container's published ports at which the host's firewall judges
+the clients that arrive from the bridge's address (`GuardedPorts`)."""
+UNKNOWN_PORTS = ClassId(0xFFFF_FFFB)
+"""Nor this one. An ingress set has a rule for it while the container's published ports are unknown. Docker's proxy may
+then relay anyone to any port, so no client counts as 127.0.0.1."""
 RESERVED_IDS = 0xFFFF_FFF0
 """All sets, and all classes of addresses, have lower IDs."""
 ANY_PROTOCOL = 0
@@ -124,11 +130,27 @@ class EgressRules:
 
 
 @dataclass(frozen=True, slots=True)
-class EgressFirewall:
-    """Enforces egress policy for packets that leave the overlay through the host's network stack.
+class GuardedPorts:
+    """The clients that an ingress set admits at consecutive published ports; see `core.policy.proxied_clients`."""
 
-    It consists of the nftables table `weave-policy` and a routing rule that drops whatever the table has not accepted.
-    It exists while any local container has an egress set. It does not see traffic between containers.
+    address: str
+    """The host's address; `0.0.0.0` or `::` for all of one family."""
+    protocol: int
+    host_port: int
+    port: int
+    """The container's port that belongs to the first of the host's."""
+    size: int
+    clients: tuple[str, ...]
+    """The admitted addresses as `first-last`, ascending, in the family of `address`."""
+    admits_host: bool
+
+
+@dataclass(frozen=True, slots=True)
+class EgressFirewall:
+    """Enforces policy in the host's network stack: on packets that leave the overlay there, and at published ports.
+
+    It consists of the nftables table `weave-policy`, and with `sources` a routing rule that drops whatever the table
+    has not accepted. It exists while it has `sources` or `guarded`. It does not see traffic between containers.
 
     The table is replaced in one transaction.
     """
@@ -144,6 +166,8 @@ class EgressFirewall:
     """The table is complete and the routing rule exists. Always True in the desired state."""
     covers_host: bool = False
     """The rules also apply to connections to the host itself. False on a Kubernetes node."""
+    guarded: tuple[GuardedPorts, ...] = ()
+    """The published ports of local containers that are not open to everyone."""
 
     stage = Stage.FIREWALL
 
@@ -277,7 +301,7 @@ class PolicyDrop:
     """
 
     set_id: SetId
-    """The set that denied them."""
+    """The set that denied them. `NO_SET` with `is_into` stands for `GuardedPorts`, and the host is the destination."""
     is_into: bool
     """True if the receiver's ingress set denied them, False if the sender's egress set did."""
     source: str

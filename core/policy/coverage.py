@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from core.types import address_of
 
-PROXY_ADDRESS = address_of("127.0.0.1")
-"""What policies see in place of the bridge's address, from which Docker's userland proxy connects for any client."""
+LOCALHOST = address_of("127.0.0.1")
+"""The address by which policies know the host's own programs on Docker's bridges and at published ports."""
 HOLD_EXPIRY_S = 120
 """How long the ports of starting containers stay closed without an agent."""
 

@@ -7,6 +7,7 @@ from core.kernel.policy_objects import NO_SET, DropReason, PolicyDrop
 from core.policy.compiler import Tables
 from core.policy.explain import title_at
 from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
+from core.policy.guarded_ports import attributed
 from core.policy.model import PROTOCOLS
 from core.types import PeerName, address_of
 from core.wording.lists import abridged
@@ -28,7 +29,7 @@ def drops_text(context: Context, tables: Tables, drops: tuple[PolicyDrop, ...]) 
     """Return a line for each sender, receiver and port, the latest first."""
     titles = _Titles(context, tables)
     lines = []
-    for drop in sorted(drops, key=lambda drop: drop.age_ms):
+    for drop in sorted(attributed(tables, drops), key=lambda drop: drop.age_ms):
         source, target = titles.of(drop.source, drop.age_ms), titles.of(drop.destination, drop.age_ms)
         if drop.reason:
             container = titles.of(drop.interface, drop.age_ms) if drop.interface else "a removed container"
@@ -66,7 +67,7 @@ class _Titles:
 
 
 def _dropped_by(tables: Tables, drop: PolicyDrop) -> str:
-    if drop.set_id == NO_SET:
+    if drop.set_id == NO_SET and not drop.is_into:
         return "forwarded out of the overlay by a container that has an egress policy"
     known = tables.sets.get(drop.set_id)
     if known is None:

@@ -17,7 +17,6 @@ from core.health.problems import Problem
 from core.ordered_set import OrderedSet
 from core.policy.bypass import ONLY_BRIDGES, networks_text, remedy, selected_with_bypass
 from core.policy.compiler import Tables
-from core.policy.proxied_clients import open_to_proxy
 from core.types import PeerName
 from core.wording.lists import abridged_set
 
@@ -93,15 +92,6 @@ def policy_bypasses(facts: FactIndex, tables: Tables) -> Iterator[ReportedProble
         result = f"{ONLY_BRIDGES}. These selected containers have another interface: {abridged_set(containers)}"
         advice = remedy(record for _, record, _ in selected)
         yield warning(Problem.POLICY_BYPASS, "policy", result, advice)
-    if ports := [
-        f"{record.name} on {nickname(facts, peer)} ({port})" for peer, record, port in open_to_proxy(facts, tables)
-    ]:
-        result = (
-            "a policy allows 127.0.0.1, as which Docker's userland proxy also admits all IPv6 clients and the host's "
-            f"other containers, but these ports are published on other addresses: {abridged_set(ports)}"
-        )
-        advice = "publish them on localhost only, as in '-p 127.0.0.1:8080:80', or remove that address from the policy"
-        yield warning(Problem.POLICY_ADMITS_PROXY, "policy", result, advice)
 
 
 def unpublished(names: tuple[str, ...]) -> Iterator[ReportedProblem]:

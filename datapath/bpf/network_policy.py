@@ -13,6 +13,7 @@ Where a packet is evaluated depends on its destination:
 - An external address, or the container's own host unless that is a Kubernetes node: In the host's IP stack, by the
   `weave-policy` nftables table.
 - Any, to or from a covered container on Docker's bridge: At the host end of its veth pair to that bridge.
+- A published port, from a client that Docker's proxy or masquerading hides: Also by `weave-policy`.
 """
 
 import contextlib
@@ -67,9 +68,11 @@ def ensure(item: PolicyObject, bridge: str, programs: Programs) -> None:
         case PolicyPort():
             _ensure_port(item, bridge, programs)
         case EgressFirewall():
-            # This also creates the routing rule, which must be removed even if no interface ever gets an egress policy.
-            maps.had_senders = True
+            # This may create the routing rule, which must be removed even if no interface ever gets an egress policy.
+            maps.had_senders |= bool(item.sources)
             egress_policy.ensure(item, bridge)
+            if not item.sources:
+                _drop_routing_rule(maps)
         case PolicyChange():
             maps.change(item)
         case PolicyTables():

@@ -25,6 +25,10 @@
 // Set by nat.py and services.py. Read by iptables_accept.py.
 #define ACCEPTED 0x08000000
 
+// The same bit on the way to a container on Docker's bridge: the table `weave-policy` has let the packet pass.
+// Set by published_clients.py. Read by `hidden_client`.
+#define JUDGED 0x08000000
+
 // These programs send the packet by VXLAN. The bit survives encapsulation, and unprivileged users cannot set it.
 // Set by `leave` and `leave_direct`. Read by overlay_firewall.py and overlay_firewall_by_ipsec.py.
 #define OURS 0x10000000

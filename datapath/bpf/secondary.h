@@ -5,7 +5,8 @@
 // primary one. The pair identifies the container, so its address on that bridge is never needed. Both directions pass
 // this point untranslated, so nothing is deferred to the host's stack, and the host is an address like any other.
 //
-// Selectors match the other local containers by their addresses on the bridge (`neighbour_class`).
+// Selectors match the other local containers by their addresses on the bridge (`neighbour_class`). Behind the bridge's own
+// address may be anyone (`hidden_client`).
 //
 // These frames pass without a verdict of the rules:
 //
@@ -20,6 +21,8 @@
 #define RESOLVERS_MAX 6
 #define BRIDGE_SOURCES_MAX 65536
 #define DNS_PORT 53
+// What `bpf_get_socket_uid` returns for a segment of a socket that is closed.
+#define OVERFLOW_UID 65534
 // A connection's key has the container's tag at this bit of `scoped_protocol`. Otherwise the verdict at the sender would
 // also count at the receiver, and on the overlay.
 #define TAG_SHIFT 16
@@ -74,6 +77,30 @@ static __always_inline __u32 neighbour_class(const struct __sk_buff *skb, const 
 	return class && (is_sending || bpf_map_lookup_elem(&bridge_sources, &source)) ? *class : 0;
 }
 
+// Return whether Docker's userland proxy, which runs as root, may have sent a packet of the host.
+static __always_inline int may_be_from_proxy(struct __sk_buff *skb, const struct packet *packet)
+{
+	__u32 uid = bpf_get_socket_uid(skb);
+	return !uid || (uid == OVERFLOW_UID && packet->tcp_flags && !packet->is_opening);
+}
+
+// Return who is behind the bridge's address: a program of the host, a client of Docker's userland proxy, or one that the host
+// has forwarded and masqueraded. The table `weave-policy` judges the last two at RELAYED_PORTS. Without its mark, as after
+// `nft flush ruleset`, they are anonymous. The container's own packets there tell nothing about the client, so they pass.
+static __always_inline __u16 hidden_client(struct __sk_buff *skb, const struct packet *packet, __u32 ingress, int is_sending)
+{
+	__u8 protocol = packet->key.protocol;
+	__be16 port = port_of(&packet->key, is_sending ? packet->sender : other_end(packet->sender));
+	int is_forwarded = !is_sending && skb->ingress_ifindex;
+	if (!has_rule(ingress, RELAYED_PORTS, protocol, port))
+		return is_forwarded || has_rule(ingress, UNKNOWN_PORTS, protocol, port) ? ANONYMOUS_CLIENT : HOSTS_PROGRAM;
+	if (is_sending)
+		return ADMITTED_CLIENT;
+	if (!(skb->mark & JUDGED))
+		return ANONYMOUS_CLIENT;
+	return is_forwarded || may_be_from_proxy(skb, packet) ? ADMITTED_CLIENT : HOSTS_PROGRAM;
+}
+
 // Return whether the policies allow an IP packet. If not, `denial` says why.
 static __always_inline int allows_on_secondary(struct __sk_buff *skb, const struct secondary *secondary, const struct policy_port *primary,
 					       const struct addresses *addrs, int is_sending, struct denial *denial)
@@ -96,7 +123,10 @@ static __always_inline int allows_on_secondary(struct __sk_buff *skb, const stru
 	if (secondary->covers_egress && !is_exempt_query)
 		own->egress = primary->sets.egress;
 	parties.egress = parties.sender.egress;
-	parties.is_proxied = is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote);
+	if (own->ingress && (is_same_address(&secondary->bridge_ipv4, remote) || is_same_address(&secondary->bridge_ipv6, remote)))
+		parties.hidden = hidden_client(skb, &packet, own->ingress, is_sending);
+	if (parties.hidden == ADMITTED_CLIENT)
+		own->ingress = 0;
 	parties.neighbour_class = neighbour_class(skb, remote, is_sending);
 	forget_contents(skb, &parties, sizeof(parties));
 

@@ -12,7 +12,7 @@ The tables drop the following traffic:
 - `weave-forwarding`: Routed traffic that is not the overlay's, while only weavenet has turned forwarding on.
 - `weave-services` and `weave-ports`: Container traffic with loopback addresses, and outside clients with an overlay
   address if an export keeps the client's address.
-- `weave-policy`: Denied traffic to external addresses.
+- `weave-policy`: Denied traffic to external addresses, and denied clients of published ports.
 - `weave-hold`: The traffic of new ports of bridges, briefly.
 - `weave-names`: Some queries from unattached containers.
 - `weave-dns-PORT`: Nothing.

@@ -45,7 +45,9 @@ SERVICES_INPUT = Hook("filter", "input", -10)
 GUARD_INPUT = Hook("filter", "input", 300)
 """After all chains that can change a packet's addresses or route."""
 NAMES_INPUT = Hook("filter", "input", 1000)
-"""After all other rules, so that they see port 53."""
+"""After the rules of all other programs, so that they see port 53."""
+POLICY_TO_PROXY = Hook("filter", "input", 1100)
+"""Sees the port of the receiving socket, so a container that publishes port 53 does not close our DNS server."""
 
 # The host: forward.
 
@@ -59,14 +61,18 @@ UNMARK = Hook("filter", "forward", 10)
 
 # The host: output.
 
+POLICY_FROM_PROXY = Hook("filter", "output", -1100)
+"""Likewise sees the port of the sending socket."""
 NAMES_OUTPUT = Hook("filter", "output", -1000)
-"""Before all other rules, so that they see port 53."""
+"""Before the rules of all other programs, so that they see port 53."""
 AGENT_PORTS_OUTPUT = Hook("filter", "output", -350)
 """Before any other firewall can clear the packet mark."""
 PORTS_OUTPUT = Hook("nat", "output", -115)
 SERVICES_OUTPUT = Hook("nat", "output", -110)
 EDGE_OUTPUT = Hook("filter", "output", -10)
 GUARD_OUTPUT = Hook("filter", "output", 300)
+POLICY_FROM_HOST = Hook("filter", "output", 2**31 - 2)
+"""After the chains of all other programs, which may route by the whole mark."""
 
 # The host: postrouting.
 
@@ -82,6 +88,7 @@ GUARD_POSTROUTING = Hook("filter", "postrouting", 300)
 """After all source NAT."""
 EDGE_ROUTED = Hook("filter", "postrouting", 2**31 - 2)
 """After the chains of all other programs, which may compare or save the whole mark. Only conntrack comes later."""
+POLICY_MASQUERADED = Hook("filter", "postrouting", 2**31 - 2)
 
 # The host's families `arp` and `bridge`. br_netfilter has the priority 0.
 

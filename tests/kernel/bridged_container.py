@@ -52,7 +52,8 @@ class Container(Namespace):
 
 
 def bound(namespace: Namespace, address: str, port: int = 0) -> socket.socket:
-    sock = namespace.run(lambda: socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    sock = namespace.run(lambda: socket.socket(family, socket.SOCK_DGRAM))
     sock.bind((address, port))
     return sock
 

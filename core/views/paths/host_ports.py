@@ -6,10 +6,11 @@ A policy sees the client's address as it is after the translation:
     outside, or another host               its own                   the host's on the overlay, unless it is kept
     another host's container               that host's               likewise
     this host                              its own, or 127.0.0.1     the host's on the overlay
-    this host's container, by a bridge     127.0.0.1                 the host's on the overlay
-    this host's container, by the overlay  127.0.0.1                 its own
+    this host's container, by a bridge     its own on that bridge    the host's on the overlay
+    this host's container, by the overlay  its own                   its own
 
-Docker's userland proxy also hides every client that uses IPv6, localhost or the host's address on the overlay.
+At a published port, a client that uses the host's address on the overlay has its own address there too. No selector
+matches at a published port (`core.policy.proxied_clients`).
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,13 +20,14 @@ from core.containers.published_ports import PUBLISHED_MAX, PublishedPort, is_loo
 from core.facts.index import FactIndex
 from core.kernel.plan import EXPOSED
 from core.mesh.transports.underlay_and_mtu import addresses_of
-from core.policy.coverage import PROXY_ADDRESS
+from core.policy.bypass import network_towards
+from core.policy.coverage import LOCALHOST
 from core.policy.explain import Port, policy_verdict, title_at
 from core.services.blocking_policies import HIDDEN_CLIENTS
 from core.services.registry import IMPORT, targets_of
 from core.services.return_paths import masqueraded_as
 from core.services.status import EndpointStatus, ServiceStatus
-from core.types import Address, PeerName, Subnet, address_of, address_text, is_v4
+from core.types import Address, Cidr, PeerName, Subnet, address_of, address_text, is_v4, subnet_of
 from core.views.paths.interface_checks import InterfaceChecks
 from core.views.paths.known_containers import KnownContainer
 from core.views.paths.verdict import Outcome, Verdict, note
@@ -34,6 +36,8 @@ from core.wording.peer_names import PeerLabels
 
 USUAL_BRIDGE_ADDRESS = address_of("172.18.0.2")
 """Stands for a container's address on Docker's gateway bridge, which its description lacks."""
+DOCKER_POOL = subnet_of("172.16.0.0/12")
+"""Docker's first default address pool. It stands for the subnet of another host's gateway bridge, which no fact has."""
 ENDPOINTS_MAX = 64
 """The endpoints of a service that are evaluated."""
 NO_HOST = PeerName("")
@@ -60,7 +64,17 @@ class HostIndex:
 class HostPorts:
     """What the hosts do with one source's connections to one port."""
 
-    def __init__(self, snapshot: Snapshot, index: HostIndex, source: KnownContainer, port: Port) -> None:
+    def __init__(
+        self,
+        snapshot: Snapshot,
+        index: HostIndex,
+        source: KnownContainer,
+        port: Port,
+        *,
+        gateway_bridge: Cidr | None = None,
+    ) -> None:
+        """`gateway_bridge` is the address of the source's host on `docker_gwbridge`, if that is known."""
+        self._gateway_subnet = DOCKER_POOL if gateway_bridge is None else gateway_bridge.subnet
         self._snapshot, self._context, self._policy = snapshot, snapshot.context, snapshot.policy
         self._index = index
         self._source = source
@@ -101,7 +115,9 @@ class HostPorts:
         if published is None:
             return None if service else self._beyond_known_bindings(host)
         if self.sender == host and self._source.is_container:
-            return self._enter_from_bridge(*published)
+            return self._enter_from_bridge(*published, destination)
+        if self.sender != host and destination in self._overlay_addresses(host):
+            return self._enter_hidden(*published, self._overlay_source(destination))
         return self._enter_published(*published, self._clients_of_published(host, destination))
 
     def arrive_from_own_container(self, client: Address, destination: Address) -> Verdict:
@@ -118,7 +134,7 @@ class HostPorts:
         cidr = target.cidr_on(_publishing_network(target))
         translated = cidr.address if cidr else USUAL_BRIDGE_ADDRESS
         egress = self._interfaces.egress(self._source, translated, self._port_numbered(binding.port))
-        return egress + self._enter_published(target, binding, [PROXY_ADDRESS])
+        return egress + self._enter_hidden(target, binding, client)
 
     def export_at(self, destination: Address) -> ServiceStatus | None:
         """Return the export that gets the connections to an address of a host."""
@@ -134,7 +150,7 @@ class HostPorts:
             is_reachable = is_local or not is_loopback(binding.address)
             is_same_family = is_v4(binding.address) == is_v4(client)
             if self._port.number in (binding.port, binding.host_port) and is_reachable and is_same_family:
-                return self._enter_published(target, binding, [PROXY_ADDRESS if is_local else client])
+                return self._enter_published(target, binding, [LOCALHOST if is_local else client])
         # Policies see any other client by the same address, whether or not the port is published.
         if is_local and target.record and may_omit(target.record.published) and self._is_selected(target):
             return Verdict(Outcome.UNKNOWN, (unknown_bindings(target),))
@@ -158,16 +174,17 @@ class HostPorts:
         return workload is not None and bool(self._policy.tables.selecting(workload, is_into=True))
 
     def _clients_of_published(self, host: PeerName, destination: Address) -> list[Address]:
-        if is_loopback(destination) or destination in self._overlay_addresses(host):
-            return [PROXY_ADDRESS]
         if self.sender != host:
             return self._underlay_sources(destination)
+        if is_loopback(destination) or not is_v4(destination):
+            return [LOCALHOST]
         # Without the userland proxy, Docker masquerades the host's own connections.
-        return [*self._underlay_sources(destination), PROXY_ADDRESS]
+        return [*self._underlay_sources(destination), LOCALHOST]
 
-    def _enter_from_bridge(self, target: KnownContainer, binding: PublishedPort) -> Verdict:
-        """Assume the userland proxy, Docker's default. Without it, a neighbour on the same bridge keeps its address."""
-        verdict = self._enter_published(target, binding, [PROXY_ADDRESS])
+    def _enter_from_bridge(self, target: KnownContainer, binding: PublishedPort, destination: Address) -> Verdict:
+        """Assume the userland proxy, Docker's default. Without it, selectors match a neighbour on the same bridge."""
+        own = self._source.cidr_on(network_towards(self._source.record, destination)) if self._source.record else None
+        verdict = self._enter_hidden(target, binding, own.address if own else self._gateway_subnet)
         network = _publishing_network(target)
         if self._source.name == target.name or not self._source.is_on(network):
             return verdict
@@ -178,13 +195,15 @@ class HostPorts:
         )
         if direct.outcome is verdict.outcome:
             return verdict
-        return verdict + note(f"with 'userland-proxy: false', it keeps its address, and ingress is {direct.outcome}")
+        return verdict + note(f"with 'userland-proxy: false', it arrives directly, and ingress is {direct.outcome}")
 
     def _enter_published(self, target: KnownContainer, binding: PublishedPort, clients: Sequence[Address]) -> Verdict:
-        seen = [client if is_v4(client) else PROXY_ADDRESS for client in clients]
-        route = note(f"Docker publishes port {binding.port} of {target.name} as port {binding.host_port}")
-        port = self._port_numbered(binding.port)
-        return route + self._interfaces.enter(target, _publishing_network(target), seen, port)
+        network, port = _publishing_network(target), self._port_numbered(binding.port)
+        return _publication(target, binding) + self._interfaces.enter(target, network, clients, port)
+
+    def _enter_hidden(self, target: KnownContainer, binding: PublishedPort, client: Address | Subnet) -> Verdict:
+        network, port = _publishing_network(target), self._port_numbered(binding.port)
+        return _publication(target, binding) + self._interfaces.enter_hidden(target, network, client, port)
 
     def _published_at(self, host: PeerName, address: Address) -> tuple[KnownContainer, PublishedPort] | None:
         for container in self._index.containers.get(host, ()):
@@ -301,6 +320,15 @@ class HostPorts:
             return self._source.addresses[:1]
         return _of_family(addresses_of(self._context.facts, self.sender), destination)
 
+    def _overlay_source(self, destination: Address) -> Address:
+        """Return the address from which the source connects to another host's address on the overlay."""
+        if self._source.is_container:
+            nearest = (cidr.address for cidr in self._source.interfaces if destination in cidr.subnet)
+            candidates = [*nearest, *_of_family(self._source.addresses, destination)]
+        else:
+            candidates = self.gateways(self.sender, destination) if self.sender else []
+        return next(iter(candidates), self._source.addresses[0])
+
     def _overlay_addresses(self, host: PeerName) -> tuple[Address, ...]:
         workload = self._policy.tables.classes.workloads.get((host, EXPOSED[0]))
         return () if workload is None else workload.addresses
@@ -315,6 +343,10 @@ def unknown_bindings(container: KnownContainer) -> str:
         f"only the first {PUBLISHED_MAX} port bindings of {container.name} are known; if 'docker port' on its host "
         "lists this port, its ingress policies decide, for the container's own port"
     )
+
+
+def _publication(target: KnownContainer, binding: PublishedPort) -> Verdict:
+    return note(f"Docker publishes port {binding.port} of {target.name} as port {binding.host_port}")
 
 
 def _of_endpoints(verdicts: Sequence[Verdict]) -> Verdict:

@@ -10,7 +10,7 @@ from functools import partial
 from core.containers.published_ports import is_loopback
 from core.defaults import DNS_PORT
 from core.policy.bypass import OVERLAY_ROUTES, network_towards
-from core.policy.coverage import PROXY_ADDRESS
+from core.policy.coverage import LOCALHOST
 from core.policy.explain import Port, policy_verdict
 from core.types import Address, address_of, cidr_of, subnet_of
 from core.views.paths.host_ports import HostIndex, HostPorts
@@ -33,7 +33,7 @@ class PolicyChecks:
         self._port = port
         self._source, self._target = path.source.network_owner, path.target.network_owner
         self._interfaces = InterfaceChecks(snapshot)
-        self._hosts = HostPorts(snapshot, index, self._source, port)
+        self._hosts = HostPorts(snapshot, index, self._source, port, gateway_bridge=path.gateway_bridge)
 
     def explain(self, resolvers: Sequence[Address]) -> Verdict:
         """Return the verdict, whose first line is the headline. `resolvers` are this host's DNS servers."""
@@ -50,7 +50,7 @@ class PolicyChecks:
         if self._path.export:
             return self._hosts.to_endpoint(*self._path.export, self._source.addresses)
         if self._path.host_bridge:
-            return self._interfaces.enter(self._target, self._path.host_bridge, [PROXY_ADDRESS], self._port)
+            return self._interfaces.enter(self._target, self._path.host_bridge, [LOCALHOST], self._port)
         if self._path.bridge:
             return self._interfaces.across_bridge(self._source, self._target, self._path.bridge, self._port)
         if self._source.is_unattached:
@@ -96,8 +96,7 @@ class PolicyChecks:
         if is_targets_host and self._target.is_container:
             return note("a host always reaches its own containers")
         if neighbour := self._neighbour_at(destination):
-            # The host connects from the bridge's address, like the userland proxy.
-            return self._interfaces.enter(*neighbour, [PROXY_ADDRESS], self._port)
+            return self._interfaces.enter_from_host(*neighbour, self._port)
         return self._hosts.arrive(destination)
 
     def _from_unattached(self) -> Verdict:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from core.attach.exposure import exposed_addresses
 from core.ordered_set import OrderedSet
 from core.policy.budget import Budget
-from core.policy.coverage import PROXY_ADDRESS
+from core.policy.coverage import LOCALHOST
 from core.policy.explain import Port
 from core.policy.model import Policy, Rule
 from core.policy.outside import block_edges
@@ -210,9 +210,9 @@ class Reachability:
                 member = next((it for it in party.members if it.peer != paths.host_at(address)), container)
                 by_span[span] = self._by_address(machine, member) if is_into else paths.path(member, machine)
         if is_into and is_ipv4 and container.record and container.record.bridges:
-            (localhost,) = paths.at(PROXY_ADDRESS)
+            (localhost,) = paths.at(LOCALHOST)
             proxied = replace(paths.path(localhost, container), host_bridge=container.record.bridges[0])
-            by_span.setdefault(bisect_right(edges, PROXY_ADDRESS), proxied)
+            by_span.setdefault(bisect_right(edges, LOCALHOST), proxied)
         return sorted(by_span.items())
 
     def _by_address(self, machine: KnownContainer, container: KnownContainer) -> Path:

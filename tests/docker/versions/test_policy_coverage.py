@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import compress
 
 import pytest
 from dnslib import DNSRecord
@@ -21,6 +22,7 @@ from tests.docker.versions.policy_lab import (
     HOSTS,
     HOSTS_IPV6,
     OTHER_PORT,
+    OUTSIDE_IPV6,
     PORT,
     PolicyLab,
     namespace_of,
@@ -117,24 +119,41 @@ def test_egress_policy_holds_on_every_kind_of_attachment_until_it_is_removed(lab
     assert covered_ports(host) == 0
 
 
-def test_private_range_does_not_admit_the_clients_of_the_userland_proxy(lab: PolicyLab) -> None:
-    def admit(*blocks: str) -> str:
-        return lab.enforce(
+def test_policy_sees_the_real_client_behind_the_userland_proxy(lab: PolicyLab) -> None:
+    def assert_admits(admitted: set[str], *blocks: str) -> None:
+        lab.enforce(
             network_policy("db", {"app": "db"}, ingress=[{"from": [{"ipBlock": {"cidr": it}} for it in blocks]}])
         )
+        with ThreadPoolExecutor(len(clients)) as pool:
+            arrived = pool.map(lambda name: connects(name, is_expected=name in admitted), clients)
+            assert set(compress(clients, arrived)) == admitted
+        answers = {name: host("weave", "why", name, f"{target}:5432") for name, (_, target) in clients.items()}
+        assert {name for name, answer in answers.items() if answer.startswith("allowed")} == admitted, answers
+
+    def connects(name: str, *, is_expected: bool) -> bool:
+        client, target = clients[name]
+        source = "" if name == "other" else name
+        return lab.arrives(client, (target, 5432), socket.SOCK_STREAM, is_expected=is_expected, source=source)
 
     host = lab.hosts[0]
-    db = lab.run(host, "db", "--net=weave", "-lapp=db", f"-p5432:{PORT}")
-    other = lab.run(host, "other", "--net=weave")
-    assert admit(f"{API}/32", "172.16.0.0/12").startswith("The file cuts:"), "any warning would come first"
-    assert lab.reaches(lab.outside, HOSTS[0], 5432, API)
-    assert lab.reaches(db, ELSEWHERE)
-    hidden = ((lab.outside, HOSTS_IPV6[0]), (other, HOSTS[0]), (namespace_of(host), "127.0.0.1"))
-    assert all(lab.is_denied(client, address, 5432) for client, address in hidden)
-    assert lab.is_denied(lab.outside, HOSTS[0], 5432, ELSEWHERE)
-
-    assert "published on other addresses: db on" in admit("127.0.0.1/32")
-    assert all(lab.reaches(client, address, 5432) for client, address in hidden)
+    lab.run(host, "db", "--net=weave", "-lapp=db", f"-p5432:{PORT}")
+    # By the name that `weave why` knows. The host masquerades `ELSEWHERE`, as Tailscale does with a tailnet.
+    clients = {
+        "127.0.0.1": (namespace_of(host), "127.0.0.1"),
+        "other": (lab.run(host, "other", "--net=weave"), HOSTS[0]),
+        API: (lab.outside, HOSTS[0]),
+        ELSEWHERE: (lab.outside, HOSTS[0]),
+        OUTSIDE_IPV6: (lab.outside, HOSTS_IPV6[0]),
+    }
+    masquerading = f"type nat hook postrouting priority 90; ip saddr {ELSEWHERE} masquerade"
+    host("nft", f"table ip tailnet {{ chain outward {{ {masquerading}; }}; }}")
+    try:
+        assert_admits({"127.0.0.1"}, "127.0.0.1/32")
+        assert f"{OUTSIDE_IPV6} to default/db on 80/tcp" in host("weave", "policy", "drops")
+        assert_admits({API, "other"}, f"{API}/32", "172.16.0.0/12")
+        assert_admits({ELSEWHERE, OUTSIDE_IPV6}, f"{ELSEWHERE}/32", f"{OUTSIDE_IPV6}/128")
+    finally:
+        host("nft", "delete table ip tailnet")
 
 
 def test_neighbour_on_the_bridge_cannot_pose_as_an_allowed_container(lab: PolicyLab) -> None:

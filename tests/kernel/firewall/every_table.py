@@ -5,7 +5,7 @@ from contextlib import closing
 
 from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.nat_objects import Listener, NatRules, Services
-from core.kernel.policy_objects import EgressFirewall, EgressRule, EgressRules, SetId
+from core.kernel.policy_objects import EgressFirewall, EgressRule, EgressRules, GuardedPorts, SetId
 from core.policy.coverage import CoveredStart
 from core.services.health_checks import ReturnPath
 from datapath.firewall import (
@@ -56,6 +56,10 @@ EGRESS = EgressFirewall(
     (("10.32.0.1", SetId(7)),),
     (EgressRules(SetId(7), (EgressRule(False, "192.0.2.7/32"), EgressRule(True, "0.0.0.0/0", 6, 80, 90))),),
     covers_host=True,
+    guarded=(
+        GuardedPorts("::", 6, 5432, 80, 1, (), admits_host=True),
+        GuardedPorts("192.0.2.1", 17, 8000, 7000, 10, ("198.51.100.0-198.51.100.255",), admits_host=False),
+    ),
 )
 PATH = ReturnPath("", "web 1", f"{OWN}/12", "02:00:00:00:00:07", "10.32.0.7", 53)
 

@@ -60,8 +60,7 @@ def covered() -> DockerHost:
         ("web", LAN, "443", "denied", "egress of default/web"),
         ("web", HOST, "22", "denied", "egress of default/web"),
         ("web", "172.17.0.3", "80", "allowed", "ingress of default/db"),
-        ("web", HOST, "5432", "denied", "counts as 127.0.0.1"),
-        ("web", HOST, "5432", "denied", "keeps its address, and ingress is allowed"),
+        ("web", HOST, "5432", "allowed", "it arrives from 172.17.0.2, and no selector matches"),
         ("web", "127.0.0.1", "80", "allowed", "to itself"),
         ("web", "169.254.53.53", "53/udp", "allowed", "DNS queries are exempt"),
         ("web", "239.1.1.1", "5432", "allowed", "each receiver"),
@@ -71,11 +70,13 @@ def covered() -> DockerHost:
         (API, HOST, "5432/udp", "allowed", "not restricted"),
         (API, HOST, "9000", "allowed", "not restricted"),
         (API, "db", "90", "denied", "ingress of default/db"),
-        ("2001:db8::1", "db", "80", "denied", "counts as 127.0.0.1"),
-        ("127.0.0.1", "db", "90", "denied", "counts as 127.0.0.1"),
+        ("2001:db8::1", "db", "80", "denied", "it arrives from 2001:db8::1"),
+        ("127.0.0.1", "db", "90", "denied", "count as 127.0.0.1"),
+        (HOST, "172.17.0.3", "80", "allowed", "only root's programs pass"),
+        (HOST, "172.17.0.3", "90", "denied", "count as 127.0.0.1"),
         ("pod", HOST, "22", "denied", "egress of default/pod"),
         ("pod", HOST, "5432/udp", "denied", "egress of default/pod"),
-        ("pod", HOST, "5432", "denied", "counts as 127.0.0.1"),
+        ("pod", HOST, "5432", "denied", "it arrives from 10.32.0.3"),
         ("pod", LAN, "22", "denied", "egress of default/pod"),
         (HOST, "pod", "22", "allowed", "always reaches its own containers"),
         (HOST, "db", "80", "allowed", "always reaches its own containers"),
@@ -87,6 +88,23 @@ def test_verdict_follows_the_path(
     text = covered.command(PolicyExplain(source, target, port))
     assert text.partition(":")[0] == outcome, text
     assert detail in text
+
+
+@pytest.mark.parametrize(
+    ("peer", "outcomes"),
+    [
+        ({"ipBlock": {"cidr": "127.0.0.1/32"}}, ["allowed", "denied", "denied", "denied"]),
+        ({"ipBlock": {"cidr": "2001:db8::/32"}}, ["denied", "allowed", "denied", "denied"]),
+        ({"ipBlock": {"cidr": "172.16.0.0/12"}}, ["denied", "denied", "allowed", "allowed"]),
+        ({"ipBlock": {"cidr": "172.18.0.0/16"}}, ["denied", "denied", "denied", "unknown"]),
+        ({"podSelector": {}}, ["denied"] * 4),
+    ],
+)
+def test_client_behind_dockers_proxy_is_judged_by_its_own_address(peer: dict[str, object], outcomes: list[str]) -> None:
+    host = host_with(policy("all", {"podSelector": {}, "ingress": [{"from": [peer]}]}))
+    host.describe("pod", endpoints=(Endpoint("docker_gwbridge", has_gateway=True, is_bridge=True),))
+    paths = (("127.0.0.1", "db"), ("2001:db8::1", "db"), ("web", HOST), ("pod", HOST))
+    assert [host.command(PolicyExplain(*path, "5432")).partition(":")[0] for path in paths] == outcomes
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +129,7 @@ def two_hosts() -> ComposeHosts:
         ("far", LAN, "22", "denied", "egress of default/far"),
         ("near", LAN, "22", "denied", "egress of default/near"),
         ("far", HOST, "22", "denied", "egress of default/far"),
-        ("near", HOST, "5432", "denied", "counts as 127.0.0.1"),
+        ("near", HOST, "5432", "denied", "it arrives from 10.2.0.3"),
         ("far", HOST, "5432", "allowed", f"it arrives from {LAN}"),
     ],
 )
