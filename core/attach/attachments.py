@@ -118,6 +118,8 @@ class Attachments(Component):
         self._preempt(attachment, event)
         record = self._interfaces.latest(attachment)
         problem = problem or (busy(event) if self._is_busy(attachment) else conflict_of(event, record))
+        if not problem and record is None and event.netns:
+            problem = self._interfaces.policy.why_unenforceable(event.container, workload)
         if not problem and len(self._attaching) >= REQUESTS_MAX:
             problem = f"too many attach requests in progress (limit {REQUESTS_MAX}); try again later"
         if self._on_all_detached is not None:

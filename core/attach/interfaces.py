@@ -56,7 +56,7 @@ class Interfaces:
         self._reconciler = reconciler
         self._conflicts = conflicts
         self._exposure = exposure
-        self._policy = policy
+        self.policy = policy
         self._dns_confinement = dns_confinement
         self.settings = InterfaceSettings(context)
         self._outdated: dict[AttachmentId, tuple[FactPosition, AttachmentRecord | None]] = {}
@@ -271,7 +271,7 @@ class Interfaces:
         if attachment == EXPOSED:
             return self._exposure.objects(record)
         objects = attachment_objects(self._context.config, *attachment, record)
-        return self._policy.applied(self._dns_confinement.applied(self.settings.applied(objects)))
+        return self.policy.applied(self._dns_confinement.applied(self.settings.applied(objects)))
 
     def _find(self, attachment: AttachmentId) -> tuple[FactPosition, AttachmentRecord] | None:
         stream = self._context.store.stream(self._context.facts.me)

@@ -23,6 +23,8 @@ ClassId = NewType("ClassId", int)
 """32 bits."""
 NO_SET = SetId(0)
 """No policy selects the container in this direction."""
+CLOSED_SET = SetId(0xFFFF_FFFF)
+"""It has no rules, so it denies everything, and needs no `EgressFirewall` for that."""
 ANY_CLASS = ClassId(0)
 """In a rule: every class that has no rule of its own. For an address: no policy mentions it."""
 PUBLISHED_PORTS, EXPORTED_PORTS = ClassId(0xFFFF_FFFF), ClassId(0xFFFF_FFFE)
@@ -38,6 +40,9 @@ the clients that arrive from the bridge's address (`GuardedPorts`)."""
 UNKNOWN_PORTS = ClassId(0xFFFF_FFFB)
 """Nor this one. An ingress set has a rule for it while the container's published ports are unknown. Docker's proxy may
 then relay anyone to any port, so no client counts as 127.0.0.1."""
+FINAL_DENIALS = ClassId(0xFFFF_FFFA)
+"""Nor this one. An egress set has a rule for it on a kernel that clears marks. What the set denies before NAT is then
+dropped, because `EgressFirewall` cannot check it afterwards."""
 RESERVED_IDS = 0xFFFF_FFF0
 """All sets, and all classes of addresses, have lower IDs."""
 ANY_PROTOCOL = 0
@@ -76,9 +81,9 @@ class PolicyPort:
     into: SetId
     """The ingress set, which is looked up with the sender's class."""
     out_of: SetId
-    """The egress set, which is looked up with the receiver's class. Unless it is `NO_SET`, packets to the host's
-    network stack are marked for `EgressFirewall`. The driver first creates the routing rule that drops marked
-    packets."""
+    """The egress set, which is looked up with the receiver's class. Unless it is `NO_SET` or `CLOSED_SET`, packets
+    to the host's network stack are marked for `EgressFirewall`. The driver first creates the routing rule that drops
+    marked packets."""
     addresses: tuple[str, ...]
     """Its IP addresses without prefix lengths, IPv4 and IPv6, ascending as text."""
     may_forward: bool = False
@@ -318,6 +323,11 @@ class PolicyDrop:
     """A `DropReason`; 0 if the set has denied them."""
     interface: str = ""
     """With a reason, an address of the container at whose interface they were dropped; empty if it is unknown."""
+
+
+def needs_egress_firewall(out_of: SetId) -> bool:
+    """Return whether an egress set leaves some verdicts to `EgressFirewall`."""
+    return out_of not in (NO_SET, CLOSED_SET)
 
 
 def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, protocol: int, port: int) -> bool:

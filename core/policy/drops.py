@@ -3,7 +3,7 @@
 from core.context import Context
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
-from core.kernel.policy_objects import NO_SET, DropReason, PolicyDrop
+from core.kernel.policy_objects import CLOSED_SET, NO_SET, DropReason, PolicyDrop
 from core.policy.compiler import Tables
 from core.policy.explain import title_at
 from core.policy.forwarding import GRANT_LABEL, REQUEST_LABEL
@@ -69,6 +69,8 @@ class _Titles:
 def _dropped_by(tables: Tables, drop: PolicyDrop) -> str:
     if drop.set_id == NO_SET and not drop.is_into:
         return "forwarded out of the overlay by a container that has an egress policy"
+    if drop.set_id == CLOSED_SET:
+        return "denied until Docker has described the container"
     known = tables.sets.get(drop.set_id)
     if known is None:
         return "denied by a policy that has since changed"

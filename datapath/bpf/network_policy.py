@@ -21,13 +21,13 @@ from collections.abc import Callable, Iterable, Iterator
 
 from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.policy_objects import (
-    NO_SET,
     UNCOVERED,
     EgressFirewall,
     PolicyChange,
     PolicyDrop,
     PolicyPort,
     PolicyTables,
+    needs_egress_firewall,
 )
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
 from datapath.bpf.programs import Programs
@@ -103,7 +103,7 @@ def drops(maps: PolicyMaps) -> tuple[PolicyDrop, ...]:
 
 
 def _ensure_port(item: PolicyPort, bridge: str, programs: Programs) -> None:
-    if item.out_of != NO_SET:
+    if needs_egress_firewall(item.out_of):
         # Add the rule first, so that no packet bypasses the egress check.
         egress_policy.ensure_routing_rule(bridge)
     maps, link = programs.policy, find_created(item.host_ifname)
@@ -113,7 +113,7 @@ def _ensure_port(item: PolicyPort, bridge: str, programs: Programs) -> None:
     has_new_sources = programs.bridge_sources.set(link, item.bridge_addresses)
     if any(item.coverage) or has_new_sources:
         maps.bump_epoch()
-    if item.out_of == NO_SET:
+    if not needs_egress_firewall(item.out_of):
         _drop_routing_rule(maps)
 
 

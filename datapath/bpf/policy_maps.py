@@ -27,6 +27,7 @@ from core.kernel.policy_objects import (
     PolicyEntry,
     PolicyRule,
     SetId,
+    needs_egress_firewall,
 )
 from core.ordered_set import OrderedSet
 from datapath.bpf import syscall
@@ -82,7 +83,7 @@ class PolicyMaps:
         False."""
         for key, value in self._items("doors", KEY.size, DOOR_SIZE):
             ifindex, _, out_of, self._tags[KEY.unpack(key)[0]] = SIDE.unpack_from(value)
-            if out_of:
+            if needs_egress_firewall(out_of):
                 self._egress_interfaces.add(ifindex)
         for key, value in self._items("owners", ADDRESS_SIZE, SIDE.size):
             self._addresses[key] = SIDE.unpack(value)[0]
@@ -123,7 +124,7 @@ class PolicyMaps:
         self._update("doors", KEY.pack(ifindex), side + one_of_each_family(keys))
         self._tags[ifindex] = tag
         self._egress_interfaces.discard(ifindex)
-        if policy.out_of != NO_SET:
+        if needs_egress_firewall(policy.out_of):
             self._egress_interfaces[ifindex], self.had_senders = None, True
         self._forget_addresses(ifindex, keys)
         self.bump_epoch()

@@ -204,6 +204,8 @@ class Weavenet(Network):
             "launch",
             *("--name", original_mac(host), "--nickname", host, "--no-dns", "--no-discovery", "--proxy=false"),
             f"--plugin={'true' if host == 'b' else 'false'}",
+            # No daemon describes the plugin's container, so the agent would deny it everything under a policy.
+            "--docker-api=",
             *("--ipalloc-range", ",".join(ALLOCATION_RANGES)),
             *("--ipalloc-default-subnet", ",".join(MAIN.cidr(version) for version in VERSIONS)),
             *("--ipalloc-init", f"seed={original_mac('a')}"),

@@ -63,8 +63,9 @@ class PluginOptions(FeatureOptions):
     """The minimum log level."""
 
     def adapted(self, config: Config) -> Config:
-        """Tell the replica whether containers can join named networks."""
-        return replace(config, has_plugin=any(driver.name == NAMED_DRIVER for driver in self.drivers))
+        """Tell the replica whether containers can join named networks, and whether it will learn their labels."""
+        has_plugin = any(driver.name == NAMED_DRIVER for driver in self.drivers)
+        return replace(config, has_plugin=has_plugin, identifies_endpoints=bool(self.docker))
 
     def boot_args(self) -> Iterable[str]:
         """Return the option that makes the plugin wait for Docker at boot."""

@@ -47,6 +47,10 @@ class PolicyChecks:
 
     def _follow(self, resolvers: Sequence[Address]) -> Verdict | None:
         """Return None for a connection that only crosses the overlay, without NAT or exemptions."""
+        for end in (self._source, self._target):
+            if end.peer == self._context.me and end.holder in self._policy.unidentified:
+                cause = f"Docker has not described {end.name} yet, so its policies are unknown; see 'weave doctor'"
+                return Verdict(Outcome.DENIED, (cause,))
         if self._path.export:
             return self._hosts.to_endpoint(*self._path.export, self._source.addresses)
         if self._path.host_bridge:

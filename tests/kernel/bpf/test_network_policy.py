@@ -12,6 +12,8 @@ import pytest
 from core.kernel.objects import BroadcastTree, Done, NextHop, Refused, Unchanged, Verb
 from core.kernel.plan import plan
 from core.kernel.policy_objects import (
+    CLOSED_SET,
+    FINAL_DENIALS,
     NO_SET,
     BlockClass,
     ClassId,
@@ -20,7 +22,9 @@ from core.kernel.policy_objects import (
     EgressRule,
     PolicyChange,
     PolicyPort,
+    PolicyRule,
     PolicyTables,
+    SetId,
 )
 from core.kernel.scope import HOST_SCOPE, POLICY_SCOPE
 from datapath.bpf import elf
@@ -194,6 +198,19 @@ def test_egress_policy_applies_to_traffic_routed_through_the_host(node: PolicyWo
     assert node.a.execute(Verb.CREATE, node.egress_firewalls[node.a]) == Done()
     assert [item for item in node.a.observe() if isinstance(item, EgressFirewall)] == [node.egress_firewalls[node.a]]
     assert node.observed_sources(attempts[:2]) == [ONE, ONE]
+
+
+@pytest.mark.parametrize("is_identified", [False, True])
+def test_final_denial_needs_neither_the_table_nor_the_mark(node: PolicyWorld, is_identified: bool) -> None:
+    attempts: list[Attempt] = [(node.containers[ONE], GATEWAY, 8000, protocol) for protocol in ("tcp", "udp")]
+    node.enforce({ONE: (0, 9)})
+    assert node.observed_sources(attempts) == [ONE, ONE], "a pod reaches its node"
+    if is_identified:
+        node.enforce({ONE: (0, 9)}, PolicyRule(SetId(9), FINAL_DENIALS, 0, 0, 0, is_allowed=True))
+    else:
+        node.enforce({})
+        node.apply(node.a, node.port(ONE, CLOSED_SET, CLOSED_SET))
+    assert node.observed_sources(attempts) == ["", ""]
 
 
 def test_deleted_routing_rule_is_detected_and_repaired(node: PolicyWorld) -> None:

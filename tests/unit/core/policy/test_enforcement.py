@@ -9,6 +9,7 @@ from core.events import (
     AttachRequested,
     PoliciesListed,
     PolicyRemove,
+    SetWorkload,
     TimerFired,
 )
 from core.facts.keys import attachment_key, enforced_key, policy_key
@@ -16,6 +17,7 @@ from core.facts.types import AttachmentRecord, EnforcedRecord, put
 from core.kernel.objects import ContainerVeth, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANY_CLASS,
+    FINAL_DENIALS,
     NO_SET,
     PolicyChange,
     PolicyPort,
@@ -338,6 +340,17 @@ def test_kernel_that_clears_marks_raises_an_alarm_only_while_a_local_egress_poli
 
     host.apply_policies(WEB_FROM_API, DENY_EGRESS)
     host.learn_remote("far", "10.32.0.77", "app=web")
+    host.attach_with_labels("c2", "app=api")
     assert alarms_and_report() == ([], True)
-    host.attach_with_labels("c2", "app=web")
+    host.run_command(SetWorkload("c2", "default", "c2", "c2", ("app=web",)))
     assert alarms_and_report() == ((["egress-unenforced"], False) if clears_marks else ([], True))
+    assert (("rule", host.port("c2").out_of, FINAL_DENIALS, 0, 0, 0) in host.kernel.policy) == clears_marks
+
+
+def test_kernel_that_clears_marks_refuses_only_the_containers_that_an_egress_policy_selects() -> None:
+    host = PolicyHost(config(datapath=True, clears_marks=True))
+    host.apply_policies(WEB_FROM_API, DENY_EGRESS)
+    host.attach_with_labels("api", "app=api")
+    host.attach_with_labels("web", "app=web")
+    assert "kernel cannot enforce that" in host.answers[-1]
+    assert (host.port("api") is None, host.port("web") is None) == (False, True)

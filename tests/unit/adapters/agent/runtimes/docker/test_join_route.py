@@ -141,3 +141,29 @@ def test_container_does_not_start_if_its_ports_cannot_be_held(tmp_path: Path, mo
 
     monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
     run(test)
+
+
+@pytest.mark.parametrize(("direction", "status"), [("Ingress", 204), ("Egress", 409)])
+def test_container_with_an_egress_policy_does_not_start_on_a_kernel_that_clears_marks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, direction: str, status: int
+) -> None:
+    host, join = DockerHost(clears_marks=True), Join("e" * 64, "n1", "weave", True, "/run/sandbox", str(tmp_path), ID)
+    host.command(PolicySet((json.dumps({**POLICY, "spec": {"podSelector": {}, "policyTypes": [direction]}}),), "root"))
+    host.plug(f"endpoint-{join.endpoint}", "10.32.0.7/24")
+    (files := tmp_path / "containers" / ID).mkdir(parents=True)
+    (files / "config.v2.json").write_text(json.dumps({"Name": "/db", "Config": {}}))
+    (files / "hostconfig.json").write_text("{}")
+
+    def report(event: Event) -> None:
+        host.happens(event)
+        host.settle()
+
+    async def test() -> None:
+        setup = NamespaceSetup(None, print, StartHold(host.replica, FakePortHold()), GatewayGuard)
+        part = DockerContainers(host_settings(tmp_path), host.replica, report=report, log=print, setup=setup)
+        await part.start()
+        response = await call(part, "POST /docker/join", [(key, str(value)) for key, value in join._asdict().items()])
+        assert (response[0], "upgrade to Linux 5.14" in (response[1] or "")) == (status, status == 409)
+
+    monkeypatch.setattr(containers, "_docker_of", lambda _settings: Docker("weave"))
+    run(test)
