@@ -18,7 +18,7 @@ from typing import Any
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.atomic_file import atomic_write
 from adapters.shared.docker.client import Docker, DockerError
-from adapters.shared.docker.networks import DNS, FALSE, MULTICAST, TRUE, network_of
+from adapters.shared.docker.networks import DNS, FALSE, MULTICAST, TRUE, network_of, settings_to_keep
 from core.defaults import DNS_SERVER_SUBNET, DOCKER_NETWORK
 from core.health.diagnostic import ReportedProblem, alarm, warning
 from core.health.problems import Problem
@@ -39,8 +39,6 @@ NAME = DOCKER_NETWORK
 DOCKER_DIRECTORY = "/var/lib/docker"
 SHOWN_MAX = 5
 """How many containers or networks a message names."""
-KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
-"""The user-defined endpoint settings."""
 
 
 class Networks:
@@ -339,11 +337,3 @@ def _ipam_configs(network: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
 
 def _subnet_of(network: Mapping[str, Any]) -> str:
     return str((_ipam_configs(network) or [{}])[0].get("Subnet") or "")
-
-
-def settings_to_keep(container: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the settings of a container on one network that must be kept when it is moved to another one."""
-    kept = {name: settings[name] for name in KEPT if settings.get(name)}
-    # Docker adds the short ID as an alias itself.
-    kept["Aliases"] = [alias for alias in kept.get("Aliases", ()) if not container.startswith(alias)]
-    return kept

@@ -203,7 +203,12 @@ class Docker:
         """Reconnect a stopped container from a deleted network to the current one of the same name."""
         path = f"/networks/{quote(network, safe='')}"
         await self._request("POST", f"{path}/disconnect", {"Container": container, "Force": True})
-        await self._request("POST", f"{path}/connect", {"Container": container, "EndpointConfig": dict(settings)})
+        await self.connect(container, network, settings)
+
+    async def connect(self, container: str, network: str, settings: Mapping[str, Any]) -> None:
+        """Connect a container to a network."""
+        body = {"Container": container, "EndpointConfig": dict(settings)}
+        await self._request("POST", f"/networks/{quote(network, safe='')}/connect", body)
 
     # The daemon itself.
 

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from adapters.shared.docker.container import Json
+from adapters.shared.docker.container import Json, NetworkSettings
 
 NAMED_DRIVER = "weavenet"
 """The driver whose networks span hosts by their name."""
@@ -22,6 +22,8 @@ RANGE_ADVICE = (
 TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
 FALSE = ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's ParseBool accepts. An option without a value counts as true."""
+KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts", "GwPriority")
+"""The endpoint settings that the user defines."""
 
 
 class Network(NamedTuple):
@@ -63,6 +65,10 @@ class Join(NamedTuple):
             name, is_ours=True, is_internal=self.is_internal, wants_relay=self.wants_relay, is_named=self.is_named
         )
 
+    def is_on(self, key: str, settings: NetworkSettings) -> bool:
+        """Return whether stored settings are those of this network. Before its first start, they lack its ID."""
+        return key == self.network_name or self.network_id in (key, settings.network_id)
+
 
 def network_of(details: Json, drivers: Collection[str] = DRIVERS) -> Network:
     """Return the properties of a network that Docker has inspected."""
@@ -80,3 +86,14 @@ def is_ours(network: Json, drivers: Collection[str] = DRIVERS) -> bool:
 def has_multicast(options: Mapping[str, object]) -> bool:
     """Return whether a network of the driver `weavenet` with these options gives its containers a multicast route."""
     return str(options.get(MULTICAST, "")) not in FALSE
+
+
+def settings_to_keep(container: str, settings: Json) -> Json:
+    """Return the settings of a container on one network that must be kept when it is connected again."""
+    kept = {name: settings[name] for name in KEPT if settings.get(name)}
+    # Docker adds the short ID as an alias itself.
+    kept["Aliases"] = [alias for alias in kept.get("Aliases", ()) if not container.startswith(alias)]
+    # Only Docker's files tell the user's MAC address from a generated one.
+    if mac := settings.get("DesiredMacAddress"):
+        kept["MacAddress"] = mac
+    return kept

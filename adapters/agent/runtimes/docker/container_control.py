@@ -1,7 +1,8 @@
-"""Stops and starts containers for `core.compose.start_guard`."""
+"""Stops, reconnects and starts containers for `core.compose.start_guard`."""
 
 from collections.abc import Callable
 
+from adapters.agent.runtimes.docker.lost_networks import LostNetworks
 from adapters.shared.docker.client import Docker, DockerError
 from adapters.shared.docker.events import Work
 from core.compose.start_guard import StartGuard
@@ -12,8 +13,15 @@ from core.log_level import LogLevel, WriteLog
 class ContainerControl:
     """Executes the guard's effects as jobs, which are repeated while Docker does not respond."""
 
-    def __init__(self, docker: Docker, guard: StartGuard, begin: Callable[[Work, str], None], log: WriteLog) -> None:
-        self._docker, self._guard, self._begin, self._log = docker, guard, begin, log
+    def __init__(
+        self, docker: Docker, guard: StartGuard, lost: LostNetworks, begin: Callable[[Work, str], None], log: WriteLog
+    ) -> None:
+        self._docker, self._guard, self._lost, self._begin, self._log = docker, guard, lost, begin, log
+
+    def reconnect(self, container: str) -> None:
+        """Give a refused container its network back, unless it has started without that, and is being stopped."""
+        if container in self._lost and not self._guard.is_stopping(container):
+            self._begin(self._lost.reconnect, container)
 
     def stop(self, effect: StopContainer) -> None:
         """Handle the effect."""
@@ -32,6 +40,7 @@ class ContainerControl:
 
     async def _start(self, effect: StartContainer) -> None:
         try:
+            await self._lost.reconnect(effect.container)
             for container in (effect.container, *effect.sidecars):
                 await self._docker.start(container)
         except DockerError as error:

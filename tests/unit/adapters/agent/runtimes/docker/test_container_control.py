@@ -23,7 +23,7 @@ class Host:
 @pytest.mark.parametrize(("is_abrupt", "timeout_s"), [(True, 0), (False, None)])
 def test_a_repeated_stop_spares_a_run_that_has_since_been_allowed(is_abrupt: bool, timeout_s: int | None) -> None:
     host, jobs = Host(), []
-    ContainerControl(host, host, lambda *job: jobs.append(job), print).stop(StopContainer("db", is_abrupt))
+    ContainerControl(host, host, None, lambda *job: jobs.append(job), print).stop(StopContainer("db", is_abrupt))
     ((work, container),) = jobs
 
     async def test() -> None:
