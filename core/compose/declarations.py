@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from core.component import Component
-from core.compose.claim_upkeep import ClaimUpkeep
+from core.compose.claim_upkeep import WARNING_TIMER, ClaimUpkeep
 from core.compose.declared import namesakes, project_records
 from core.containers.description import UNKNOWN, Declaration
 from core.containers.inventory import Inventory
@@ -34,6 +34,8 @@ REPLACED_MAX = 16
 
 class Declarations(Component):
     """Maintains this host's `ProjectRecord`s. They last until the files have been read again."""
+
+    timers = (WARNING_TIMER,)
 
     def __init__(self, context: Context, tracker: Tracker, inventory: Inventory, claims: ClaimUpkeep) -> None:
         self._context = context
@@ -86,6 +88,10 @@ class Declarations(Component):
                 self._context.publisher.withdraw(project_key(name), ProjectRecord)
             else:
                 self._context.publisher.publish(project_key(name), record, Priority.PROJECT)
+
+    def timer(self, _name: str) -> None:
+        """End a warning of the claims."""
+        self._claims.warning_ended()
 
     def facts_changed(self) -> None:
         """Follow the containers that have changed, after the inventory has published them."""

@@ -22,6 +22,7 @@ CLAIM_KEYS = {
     "used": "Used",
     "missing": "Missing",
     "lost": "Lost",
+    "found_empty": "FoundEmpty",
     "is_ended": "Ended",
     "at_ms": "ChangedMS",
 }
@@ -49,4 +50,6 @@ def record_of(item: Item) -> ProjectRecord:
 
 
 def _values(item: Item, keys: Mapping[str, str]) -> Item:
-    return {field: tuple(item[key]) if isinstance(item[key], list) else item[key] for field, key in keys.items()}
+    """The agent of the previous release lacks the newest keys."""
+    values = {field: item[key] for field, key in keys.items() if key in item}
+    return {field: tuple(value) if isinstance(value, list) else value for field, value in values.items()}

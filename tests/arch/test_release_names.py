@@ -7,6 +7,7 @@ ROOT = Path(__file__).parents[2]
 PURE = ("core", "crdt", "adapters/tools/compose")
 AT_THE_EDGE = {
     "adapters/tools/compose/old_files.py",
+    "core/compose/old_claims.py",
     "core/facts/old_records.py",
     "core/formats/versions.py",
     "core/mesh/connections/oldest_peer.py",

@@ -27,6 +27,7 @@ class Instance(Container):
     id: str = ""
     service: str = ""
     created_ms: int = 0
+    started_ms: int = 0
     is_on_weavenet: bool = False
     restarts: bool = False
     """Its restart policy starts it at the next boot."""
@@ -69,11 +70,13 @@ class Machine(ModelHost):
     agent: Agent = field(init=False)
     by_service: dict[str, Instance] = field(default_factory=dict)
     disks: Disks
+    engine: str
+    """The ID of its Docker."""
     is_cut_off: bool = False
     applied_ms: int = 0
     """When the host's file was last changed."""
-    backup: tuple[Contents | None, Stored] | None = None
-    """The host's file and `weave.yaml` in weavenet's backup. The simulator keeps the journal's."""
+    backup: tuple[Contents | None, Stored, set[str]] | None = None
+    """The host's file, `weave.yaml` and the known disks in weavenet's backup. The simulator keeps the journal's."""
 
     __eq__, __hash__ = object.__eq__, object.__hash__
 
@@ -177,7 +180,7 @@ class Machine(ModelHost):
             self._fail(container, why)
         container.mounted = self.disks.create(container.storage) if container.storage else None
         container.is_running = container.restarts = container.has_run = True
-        container.error = ""
+        container.error, container.started_ms = "", self.agent.tick_ms()
         self.observer.started(self, container, was_asked=asks)
         # A database initialises an empty directory at once, and may be faster than the agent.
         if container.is_writer and container.mounted.version is None and self.chance.random() < 0.5:

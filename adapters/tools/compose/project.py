@@ -202,7 +202,8 @@ def _mount(fields: Fields, volumes: Mapping[str, Volume]) -> Mount:
     kind, source = fields["type"], fields.get("source", "")
     target, is_writable = unescaped(fields.get("target", "")), not fields.get("read_only")
     if kind != "volume":
-        return Mount(kind, "", "", unescaped(source), target, is_writable)
+        is_shared = _section(fields, "bind").get("propagation", "").endswith("shared")
+        return Mount(kind, "", "", unescaped(source), target, is_writable, is_shared)
     volume = volumes[source] if source else Volume("")
     return Mount(kind, volume.name, volume.driver, "", target, is_writable)
 

@@ -4,8 +4,8 @@ Each change is followed by the reason why it is refused:
 
 - A service with data gets another host, without `--send-to`. It would start empty. If that host has older files, it
   would start on those.
-- A volume or directory that the service has used on this host is gone. It would start empty. A restored volume also
-  needs `--force` once.
+- A volume or directory that the service has used on this host is gone. It would start empty. So it would on
+  a volume that Docker has created again since.
 - A service with data gets several hosts, or a replicated service gets its first volume. Each replica would have its own
   data. This is also refused in a new installation.
 - A directory was emptied while no container used it. Its files may have been deleted by mistake.

@@ -5,8 +5,8 @@
     placements.py ──┘   without one:        inferred.py ─────────┘
 
 A project is down if a service that it needs has no ready replica, runs without its data or has unintended copies of
-it, or is cut off on a bridge. Whatever else differs from its placement is a warning, unless the user has stopped it on
-all hosts.
+it, or is cut off from its network. Whatever else differs from its placement is a warning, unless the user has stopped
+it on all hosts.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -117,6 +117,7 @@ class _Judge:
         self._facts, self._states, self._name, self._placements = facts, states, name, placements
         self._domain = domain
         self._refusals = refusals
+        self._data = data
         self._without_data = list(data.without_data(replica for own in replicas.values() for replica in own))
         self._hosts_without_data = [found.replica.peer for found in self._without_data]
         self._declared = DeclaredProject(facts, states, name, placements, data) if placements.declarations else None
@@ -135,6 +136,7 @@ class _Judge:
         """Yield the project's problems, given the projects in which each service runs."""
         for found in self._without_data:
             yield ProjectProblem(found.problem(CHECK), (found.replica.service,))
+        yield from self._data.empty_starts(self._states, CHECK)
         yield from self._refusals.problems((it for service in self.services for it in service.replicas), CHECK)
         if self._declared is not None and not self._is_stopped:
             yield from self._declared.problems(self.services)
@@ -198,6 +200,8 @@ class _Judge:
     def _failure(self, service: ComposeService) -> str:
         declared = self._declared
         if declared is not None and (defect := declared.defect(service)):
+            return defect
+        if defect := self._refusals.defect(service.replicas):
             return defect
         if found := next((it for it in self._without_data if it.replica.service == service.name), None):
             return f"it {found.text}"

@@ -65,10 +65,16 @@ def test_a_boot_starts_a_database_only_on_its_disk_and_never_where_it_was_abando
     )
 
     reboot(pair, 1)
-    await_refusal(late, "late", "db would run without its data, which was in /var/lib/mount")
+    await_refusal(late, "late", "db writes to the disk or share at /var/lib/mount, which is not mounted")
+    assert "Not mounted: /var/lib/mount" in late("weave status")
+    late("touch /var/lib/mount/stray")
+    late.refusal("weave compose-up --force")
+    # Docker 29.0 to 29.9 do this at each refusal, and the agent may have undone it already.
+    late.try_run("docker network disconnect late_default late-db-1")
     assert not late.try_run(f"{HEALTH}late").stdout
     late(mount)
     eventually(lambda: late.try_run("docker exec late-db-1 cat /data/rows").stdout.strip() == "orders")
+    eventually(lambda: late.try_run(f"{HEALTH}late").stdout)
 
     assert "moved-db-1" in b.host.running()
     a("weave compose-up --force $A=app,db $B=")
@@ -99,9 +105,25 @@ def test_a_lost_journal_does_not_expose_the_disk_of_a_service_that_no_file_names
         b(mount)
     b("rm /var/lib/weave/journal*; weave launch --resume")
     if disk == "missing":
-        await_refusal(b, name, f"db would run without its data, which was in {path}")
+        await_refusal(b, name, f"db writes to the disk or share at {path}")
         b(mount)
     eventually(lambda: b.try_run(f"docker exec {name}-db-1 cat /data/rows").stdout.strip() == "orders")
+
+
+def test_a_reset_directory_and_a_retired_disk_prevent_no_start(pair: Pair) -> None:
+    a = Directory(pair, 0, "reset", {"db": FILLS | {"volumes": ["./disk/rows:/data"]}})
+    a("mkdir -p real/rows disk; echo 1 >real/rows/file; mount --bind real disk; weave compose-up $A")
+    a("docker compose stop; rm -r disk/rows; docker compose start")
+    eventually_contains(lambda: a("weave why reset"), "db has started without the data that it had")
+    assert a(f"{HEALTH}reset")
+    a("weave compose-up")
+    eventually_contains(lambda: a("weave why reset"), "no problem was found")
+
+    a("docker compose down; umount disk")
+    assert "which is not mounted" in a.refusal("docker compose run --rm -T db true")
+    a("weave forget-disk disk")
+    assert "has vanished from this host" in a.refusal("weave compose-up")
+    a("docker compose up -d")
 
 
 def test_a_pruned_volume_is_no_loss(pair: Pair) -> None:

@@ -36,7 +36,7 @@ def relaunch(directory: Directory, weave: str, version: str = "") -> None:
     assert version in directory(f"{API}/version")
 
 
-def test_a_database_starts_empty_only_after_its_volume_was_deleted_on_purpose(pair: Pair) -> None:
+def test_compose_up_starts_a_database_empty_only_after_its_volume_was_deleted_on_purpose(pair: Pair) -> None:
     a, b = on_both(pair, "kept", DB, volumes={"data": {}})
     a("weave compose-up $A; docker compose down --volumes; weave compose-up; docker compose down")
     await_claims(b, "kept", (a, ["kept_data"]))
@@ -49,12 +49,10 @@ def test_a_database_starts_empty_only_after_its_volume_was_deleted_on_purpose(pa
     a("weave stop; docker volume rm kept_data")
     relaunch(a, "weave")
     assert "has vanished from this host: kept_data" in a.refusal("weave compose-up")
-    assert "would run without its data, which was in kept_data" in a.refusal("docker compose up -d")
-    eventually_contains(lambda: b("weave why kept"), "without its data")
-    assert not b.try_run(f"{API}/healthz?project=kept").stdout
-    assert "without its data" in a.try_run("weave doctor").stdout
-    a.refusal("weave compose-up")
-    a("weave compose-up --force; weave compose-up")
+    a("docker compose up -d")
+    eventually_contains(lambda: b("weave why kept"), "has started without the data that it had in kept_data")
+    assert not b.try_run(f"{API}/healthz?project=kept'&'level=warning").stdout
+    a("weave compose-up")
     eventually_contains(lambda: b("weave why kept"), "no problem was found")
 
     a("docker compose down; rm /var/lib/weave-compose/kept.*")

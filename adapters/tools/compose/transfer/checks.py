@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.container import DockerContainer
+from adapters.tools.compose.data import on_absent_disks
 from adapters.tools.compose.plan import Plan
 from adapters.tools.compose.project import Project, listed
 from adapters.tools.compose.situation import Host, Situation
@@ -50,7 +51,8 @@ def identify(hello: Hello, project: str, hosts: Sequence[Host]) -> Host:
 
 
 def doubts(side: Side, services: Collection[str]) -> Iterator[str]:
-    """Yield why the source's data may not be the current data of the services."""
+    """Yield why the source's data may not be the current data of the services, or why a host cannot use it."""
+    yield from on_absent_disks(side.project, services, side.situation)
     named = hosts_in(side.plan.contents.stored.placement)
     for evidence in (evidence for evidence in side.plan.found if evidence.service in services):
         overruled = evidence.overruled - evidence.running.intersection(named)

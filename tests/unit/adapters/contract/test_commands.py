@@ -25,6 +25,7 @@ REFUSED = {
     "upgrade": ["now"],
     "connect": ["''", "--replace ''", "--replace 127.0.0.3 127.0.0.4:678x"],
     "forget": ["", "127.0.0.2 --all"],
+    "forget-disk": ["", "''", "/mnt/unknown", "/mnt/a /mnt/b"],
     "rmpeer": ["''", "nobody", "me", "--dry-run nobody", "--dry-run me"],
     "lock": ["", "now"],
     "unlock": ["now"],

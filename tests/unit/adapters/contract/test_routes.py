@@ -45,6 +45,7 @@ WITH_BODY = {
     "POST /revocations/acknowledgements": ["/revocations/acknowledgements host="],
     "POST /dns-relays/{key}": ["/dns-relays/web settings=[]"],
     "POST /docker/join": ["/docker/join endpoint="],
+    "POST /projects/forget-disk": ["/projects/forget-disk path=", "/projects/forget-disk path=/mnt/unknown"],
     "POST /cni": ["/cni {"],
     "POST /netavark": ["/netavark {"],
 }

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from core.compose import claim_upkeep
+from core.compose.claimed_storage import WARNING_MS
 from core.containers.description import STOPPED, ClaimedService, Declaration, Description, Sighting
 from core.effects import StartContainer, StopContainer
 from core.events import (
@@ -22,24 +23,27 @@ from tests.unit.core.compose.compose_hosts import ComposeContainer, ConnectedHos
 from tests.unit.core.views.projects.placed_shop import PLACEMENT, PlacedShop, declaration
 
 APPLIED_MS = 1_000
-DISK = Sighting("/db", True, inode=2, directory="disk")
-BARE = Sighting("/db", False, inode=9, directory="mount point")
-BLANK = Sighting("/db", False, inode=2, directory="new disk")
+DISK, EMPTY, GONE = Sighting("/db", True, exists=True), Sighting("/db", False, exists=True), Sighting("/db", False)
 DB = {"storage": ("/db",), "created_ms": APPLIED_MS + 1, "has_restart_policy": True}
+UNMOUNTED, MOUNTED = {"absent_disks": ("/mnt",), "disks": ()}, {"absent_disks": (), "disks": ("/mnt",)}
 
 
 def see(host: ConnectedHost, sighting: Sighting, words: str = PLACEMENT, **claim: Any) -> None:
     """Report a file that places db on a host, and the state of its storage."""
-    config, has_volumes = host.replica.config, claim.pop("has_volumes", True)
+    config, has_volumes, engine = host.replica.config, claim.pop("has_volumes", True), claim.pop("engine", "first")
     claimed = ClaimedService("db", config.peer, **{"generation": 1, "storage": (sighting.source,), **claim})
     file = declaration(config.nickname, words, claims=(claimed,), applied_ms=APPLIED_MS)
-    host.happens(ProjectsDeclared((file,), (sighting,), has_volumes))
+    host.happens(ProjectsDeclared((file,), (sighting,), has_volumes, engine=engine))
+
+
+def stopped(service: str = "db", **fields: Any) -> Description:
+    fields = {"storage": ("/jobs",), **fields} if service == "queue" else fields
+    return Description("c" * 64, f"shop-{service}-1", STOPPED, project="shop", service=service, **(DB | fields))
 
 
 def request(host: ConnectedHost, service: str = "db", **fields: Any) -> str:
     """Ask as the plugin does about a new container, which Docker then describes as stopped."""
-    fields = {"storage": ("/jobs",), **fields} if service == "queue" else fields
-    container = Description("c" * 64, f"shop-{service}-1", STOPPED, project="shop", service=service, **(DB | fields))
+    container = stopped(service, **fields)
     host.happens(StartRequested(container))
     answer = host.replica.starts.answer_for(container.id)
     host.happens(ContainerInspected(container))
@@ -50,14 +54,19 @@ def start(shop: PlacedShop, host: ConnectedHost, **fields: Any) -> ComposeContai
     """Start db where the plugin is not asked."""
     container = shop.start(host, "db", "bridge:shop_default", state=STOPPED, **(DB | fields))
     host.happens(ContainerStarted(container.description.id))
-    container.change(state="ready")
+    container.change(state="ready", started_ms=host.book.wall_ms)
     return container
+
+
+def is_warned(shop: PlacedShop) -> bool:
+    return "without the data that it had in /db" in shop.problems().get(Problem.SERVICE_WITHOUT_DATA, "")
 
 
 @pytest.fixture
 def shop() -> PlacedShop:
     """db has used its disk at home."""
     placed = PlacedShop()
+    placed.home.book.wall_ms = APPLIED_MS
     placed.declare(placed.vps, applied_ms=APPLIED_MS)
     see(placed.home, DISK)
     placed.wait()
@@ -65,46 +74,116 @@ def shop() -> PlacedShop:
 
 
 @pytest.mark.parametrize(
-    ("sightings", "starts"),
+    ("sightings", "warns"),
     [
-        ([], True),
-        ([BARE], False),
-        ([BLANK], False),
-        ([Sighting("/db", False)], False),
-        ([BARE, DISK], True),
-        ([replace(DISK, is_present=False)], True),
-        ([BLANK, replace(BLANK, is_present=True)], True),
-        ([replace(BARE, is_present=True, is_new=True)], False),
-        ([replace(BARE, is_present=True, is_new=True), DISK], True),
-        ([BARE, DISK, replace(BARE, is_present=True)], False),
-        ([BARE, DISK, BLANK, replace(BARE, is_present=True)], False),
-        ([replace(DISK, covers=BARE.directory), DISK, replace(BARE, is_present=True)], False),
+        ([], False),
+        ([EMPTY], True),
+        ([GONE, EMPTY], True),
+        ([GONE, DISK], False),
+        ([GONE, replace(EMPTY, is_expendable=True)], False),
     ],
-    ids=[
-        *("intact", "bare", "blank", "gone", "late", "emptied", "restored", "filled at boot", "filled, then mounted"),
-        *("filled at an earlier boot", "the same after a blank disk", "filled under a late disk"),
-    ],
+    ids=["intact", "emptied", "deleted", "restored", "a new log file"],
 )
-def test_a_container_starts_only_with_its_files(shop: PlacedShop, sightings: list[Sighting], starts: bool) -> None:
+def test_files_prevent_no_start_but_an_empty_directory_is_reported(
+    shop: PlacedShop, sightings: list[Sighting], warns: bool
+) -> None:
     for sighting in sightings:
         see(shop.home, sighting)
-    assert (request(shop.home) == "") == starts
+    shop.wait()
+    assert request(shop.home) == ""
+    start(shop, shop.home)
+    see(shop.home, DISK)
+    assert (shop.home.controls, is_warned(shop)) == ([], warns)
 
 
-def test_a_start_at_a_boot_is_judged_before_docker_responds(shop: PlacedShop) -> None:
-    see(shop.home, BARE, has_volumes=False)
-    assert "which was in /db; mount the disk" in request(shop.home)
+@pytest.mark.parametrize("end", ["a week", "compose-up"])
+def test_the_warning_outlasts_a_restart_and_is_no_outage(shop: PlacedShop, end: str) -> None:
+    shop.start(shop.vps, "web")
+    see(shop.home, EMPTY)
+    db = shop.start(shop.home, "db", state=STOPPED, **DB)
+    for _ in range(2):
+        shop.home.happens(ContainerStarted(db.description.id))
+        db.change(state="ready", started_ms=shop.home.book.wall_ms)
+        see(shop.home, DISK)
+        assert shop.verdict() == ([], [Problem.SERVICE_WITHOUT_DATA])
+    if end == "a week":
+        assert WARNING_MS - 60_000 < shop.home.timers[claim_upkeep.WARNING_TIMER] - shop.home.book.now_ms <= WARNING_MS
+        shop.home.book.wall_ms += WARNING_MS
+        shop.home.process(shop.home.book.fire_timer(claim_upkeep.WARNING_TIMER))
+    else:
+        see(shop.home, DISK, generation=2)
+    assert not is_warned(shop)
 
 
-def test_a_container_that_no_longer_mounts_the_missing_path_starts(shop: PlacedShop) -> None:
-    see(shop.home, BARE)
+@pytest.mark.parametrize(("start_s", "warns"), [(1, False), (3, True), (5, False)], ids=["before", "during", "after"])
+def test_a_start_that_docker_reports_late_is_compared_with_the_empty_time(
+    shop: PlacedShop, start_s: int, warns: bool
+) -> None:
+    for sighting, at_s in ((EMPTY, 2), (DISK, 4)):
+        shop.home.book.wall_ms = 1000 * at_s
+        see(shop.home, sighting, has_volumes=False)
+    see(shop.home, DISK)
+    shop.start(shop.home, "db", **DB, started_ms=1000 * start_s)
+    assert is_warned(shop) == warns
+
+
+def test_a_first_start_and_a_drained_queue_raise_no_warning() -> None:
+    shop = PlacedShop()
+    see(shop.home, EMPTY)
+    db = start(shop, shop.home)
+    for sighting in (DISK, EMPTY):
+        see(shop.home, sighting)
+    db.stop()
+    shop.home.happens(ContainerStarted(db.description.id))
+    db.change(state="ready", started_ms=shop.home.book.wall_ms)
+    assert not is_warned(shop)
+
+
+@pytest.mark.parametrize("service", ["db", "web", ""], ids=["with data", "on a share", "one-off"])
+def test_any_writer_needs_its_disk_even_before_docker_responds(shop: PlacedShop, service: str) -> None:
+    see(shop.home, DISK, "home=db,web", has_volumes=False)
+    assert "writes to the disk or share at /mnt, which is not mounted" in request(shop.home, service, **UNMOUNTED)
+
+
+def test_a_refusal_passes_on_no_escape_codes(shop: PlacedShop) -> None:
+    assert "'/mnt/\\x1b[2J'" in request(shop.home, absent_disks=("/mnt/\x1b[2J",))
+
+
+def test_a_reader_runs_without_its_disk_and_is_reported_meanwhile(shop: PlacedShop) -> None:
+    shop.start(shop.home, "db", **DB)
+    web = shop.start(shop.vps, "web", absent_read_disks=("/mnt",))
+    assert (shop.vps.controls, shop.verdict()) == ([], ([], [Problem.SERVICE_WITHOUT_DATA]))
+    assert "web runs without the disk or share at /mnt" in shop.why("shop")[0]
+    web.change(absent_read_disks=())
+    assert shop.verdict() == ([], [])
+    web.change(absent_read_disks=("/mnt",))
+    shop.stop(web)
+    assert not shop.vps.replica.facts.has(RefusalRecord)
+
+
+def test_a_service_that_runs_without_its_network_is_down(shop: PlacedShop) -> None:
+    shop.start(shop.vps, "web")
+    shop.start(shop.home, "db", **DB, lacking_network="shop_default")
+    assert shop.verdict() == (["db"], [Problem.NETWORK_LOCAL])
+    assert "db runs without its network shop_default" in shop.why("shop")[0]
+
+
+def test_a_reinstalled_host_waits_for_the_data_of_its_former_self(shop: PlacedShop) -> None:
+    see(shop.home, GONE, engine="second")
+    assert "db would run without its data, which was in /db" in request(shop.home)
     assert request(shop.home, storage=("/moved",)) == ""
+    request(shop.home)
+    see(shop.home, DISK, engine="second")
+    # The files may be a restore that is still running.
+    assert (shop.home.controls, request(shop.home)) == ([], "")
+    see(shop.home, GONE, engine="second")
+    assert request(shop.home) == ""
 
 
-def test_force_accepts_other_storage(shop: PlacedShop) -> None:
-    see(shop.home, BLANK)
+def test_force_accepts_the_loss(shop: PlacedShop) -> None:
+    see(shop.home, EMPTY, engine="second")
     assert request(shop.home)
-    see(shop.home, BLANK, generation=2)
+    see(shop.home, EMPTY, engine="second", generation=2)
     assert (shop.home.controls, request(shop.home)) == ([], "")
 
 
@@ -130,23 +209,21 @@ def test_a_new_service_starts_on_the_only_host_that_can_get_it(shop: PlacedShop,
     assert (request(shop.vps, "queue") == "") == starts
 
 
-@pytest.mark.parametrize(("sighting", "starts"), [(DISK, True), (BLANK, False)])
-def test_a_renamed_service_is_judged_by_the_data_that_it_mounts(
-    shop: PlacedShop, sighting: Sighting, starts: bool
-) -> None:
+def test_a_renamed_service_is_judged_by_the_data_that_it_mounts(shop: PlacedShop) -> None:
     shop.vps.happens(ProjectsDeclared((replace(declaration("vps"), words=("home=db", "vps")),)))
-    see(shop.home, sighting)
-    assert (request(shop.home, "postgres") == "") == starts
+    assert request(shop.home, "postgres") == ""
     assert "has its data on home" in request(shop.vps, "postgres")
+    see(shop.home, EMPTY, engine="second")
+    assert "without its data" in request(shop.home, "postgres")
 
 
-def test_a_new_service_that_plain_compose_has_started_needs_its_disk_too(shop: PlacedShop) -> None:
+def test_a_new_service_that_plain_compose_has_started_has_a_claim_too(shop: PlacedShop) -> None:
     file = replace(declaration("vps", applied_ms=APPLIED_MS), words=("home=db", "vps"))
     shop.vps.happens(ProjectsDeclared((file,), ()))
     queue = shop.start(shop.vps, "queue", **(DB | {"storage": ("/jobs",)}))
-    shop.vps.happens(ProjectsDeclared((file,), (replace(DISK, source="/jobs"),)))
+    shop.vps.happens(ProjectsDeclared((file,), (replace(DISK, source="/jobs"),), engine="first"))
     queue.stop()
-    shop.vps.happens(ProjectsDeclared((file,), (replace(BARE, source="/jobs"),)))
+    shop.vps.happens(ProjectsDeclared((file,), (replace(GONE, source="/jobs"),), engine="second"))
     assert "which was in /jobs" in request(shop.vps, "queue")
 
 
@@ -190,53 +267,60 @@ def test_projects_whose_placements_share_no_host_stay_apart() -> None:
     assert (shop.home.controls, shop.resolve(web, "db.")) == ([], [])
 
 
-@pytest.mark.parametrize(("later", "resumes"), [(DISK, True), (replace(BLANK, is_present=True), False)])
-def test_only_its_own_disk_starts_a_stopped_container_again(shop: PlacedShop, later: Sighting, resumes: bool) -> None:
-    see(shop.home, BARE)
-    db = start(shop, shop.home)
+@pytest.mark.parametrize(("disks", "resumes"), [(("/mnt",), True), ((), False)], ids=["mounted", "retired"])
+def test_only_its_disk_starts_a_stopped_container_again(shop: PlacedShop, disks: tuple, resumes: bool) -> None:
+    db = start(shop, shop.home, **UNMOUNTED, has_restart_policy=False)
     db.stop()
     headline, advice, *_ = shop.why("shop")
-    assert "shop-db-1 may not run on home: db would run without its data, which was in /db" in headline
-    assert "mount the disk that has it, and it starts by itself" in advice
-    see(shop.home, later)
+    assert "shop-db-1 may not run on home: db writes to the disk or share at /mnt" in headline
+    assert "mount it, and it starts by itself" in advice
+    db.change(absent_disks=(), disks=disks)
     ident = db.description.id
     assert shop.home.controls == [StopContainer(ident, is_abrupt=True), *[StartContainer(ident)] * resumes]
     assert Problem.SERVICE_REFUSED not in shop.problems()
 
 
-@pytest.mark.parametrize("has_restart_policy", [False, True])
-def test_a_refused_start_is_repeated_only_under_a_restart_policy(shop: PlacedShop, has_restart_policy: bool) -> None:
-    see(shop.home, BARE)
-    request(shop.home, has_restart_policy=has_restart_policy)
-    see(shop.home, DISK)
-    assert len(shop.home.controls) == has_restart_policy
+@pytest.mark.parametrize(("service", "has_policy", "starts"), [("db", True, 1), ("db", False, 0), ("", True, 0)])
+def test_a_refused_start_is_repeated_only_for_a_service_with_a_restart_policy(
+    shop: PlacedShop, service: str, has_policy: bool, starts: int
+) -> None:
+    request(shop.home, service, **UNMOUNTED, has_restart_policy=has_policy)
+    shop.home.happens(ContainerInspected(stopped(service, **MOUNTED, has_restart_policy=has_policy)))
+    assert len(shop.home.controls) == starts
+
+
+def test_a_one_off_container_that_was_stopped_is_never_started(shop: PlacedShop) -> None:
+    job = start(shop, shop.home, **UNMOUNTED, has_restart_policy=False)
+    shop.home.controls.clear()
+    shop.home.happens(ContainerStarted(job.description.id))
+    job.change(service="")
+    job.stop(**MOUNTED)
+    assert list(map(type, shop.home.controls)) == [StopContainer]
 
 
 def test_a_container_under_a_late_disk_is_restarted_once(shop: PlacedShop) -> None:
-    db = start(shop, shop.home, covered=("/db",))
-    db.stop(covered=())
+    db = start(shop, shop.home, **UNMOUNTED)
+    db.stop(**MOUNTED)
     shop.home.happens(ContainerStarted(db.description.id))
-    db.change(state="ready", covered=("/db",))
-    db.stop(covered=())
+    db.change(state="ready", **UNMOUNTED)
+    db.stop(**MOUNTED)
     assert list(map(type, shop.home.controls)) == [StopContainer, StartContainer, StopContainer]
 
 
-@pytest.mark.parametrize("sighting", [BARE, Sighting("/db", False)])
-def test_a_running_container_keeps_a_directory_that_is_moved_away(shop: PlacedShop, sighting: Sighting) -> None:
-    db = start(shop, shop.home)
-    see(shop.home, sighting)
+def test_a_running_container_keeps_the_disks_with_which_it_has_started(shop: PlacedShop) -> None:
+    db = start(shop, shop.home, **MOUNTED)
+    db.change(**UNMOUNTED)
     assert shop.home.controls == []
     shop.home.happens(ContainerStarted(db.description.id))
-    see(shop.home, BARE)
-    db.change(state="ready")
+    db.change()
     assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
 
 
-def test_files_that_a_container_writes_before_it_is_described_are_no_restore(shop: PlacedShop) -> None:
-    see(shop.home, BLANK)
+def test_files_that_a_container_writes_on_a_reinstalled_host_are_no_restore(shop: PlacedShop) -> None:
+    see(shop.home, EMPTY, engine="second")
     db = shop.start(shop.home, "db", "bridge:shop_default", state=STOPPED, **DB)
     shop.home.happens(ContainerStarted(db.description.id))
-    see(shop.home, replace(BLANK, is_present=True))
+    see(shop.home, DISK, engine="second")
     db.change(state="ready")
     assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
 
@@ -272,21 +356,21 @@ def test_a_placed_service_without_data_starts_despite_another_hosts_claim(shop: 
     assert request(shop.vps, storage=()) == ""
 
 
-def test_a_service_that_no_longer_has_data_is_not_refused_for_its_former_disk(shop: PlacedShop) -> None:
+def test_a_service_that_no_longer_has_data_is_not_refused_for_its_former_data(shop: PlacedShop) -> None:
     # A running container keeps the ended claim published.
     start(shop, shop.home)
-    see(shop.home, BARE)
+    see(shop.home, GONE, engine="second")
     file = declaration("home", with_data=(), applied_ms=APPLIED_MS)
-    shop.home.happens(ProjectsDeclared((file,), (BARE,), True))
+    shop.home.happens(ProjectsDeclared((file,), (GONE,), True))
     assert request(shop.home) == ""
     shop.declare(shop.home, words="home=web vps=web", with_data=(), applied_ms=APPLIED_MS)
     assert request(shop.home, created_ms=0) == ""
 
 
 def test_a_refused_container_is_started_only_once_docker_responds(shop: PlacedShop) -> None:
-    see(shop.home, BARE, has_volumes=False)
-    request(shop.home)
     see(shop.home, DISK, has_volumes=False)
+    request(shop.home, **UNMOUNTED)
+    shop.home.happens(ContainerInspected(stopped(**MOUNTED)))
     assert shop.home.controls == []
     see(shop.home, DISK)
     assert shop.home.controls == [StartContainer("c" * 64)]

@@ -121,6 +121,28 @@ def test_the_loss_of_one_of_two_volumes_is_refused_once_the_agent_has_judged_it(
     assert plan("", project, claims=[replace(both, used=("shop_logs",))], **fields).risks == []
 
 
+def test_a_run_ends_the_warning_about_an_empty_start() -> None:
+    files = after("a", **VOLUME_HERE)
+    claimed = plan("a", **VOLUME_HERE).contents.declaration.claims
+    plans = (
+        plan("", claims=[claim("a", found_empty=it)], claimed=claimed, **files, **VOLUME_HERE) for it in ((), ("v",))
+    )
+    assert [(it.contents.declaration.claims[0].generation, it.risks) for it in plans] == [(1, []), (2, [])]
+
+
+@pytest.mark.parametrize("point", ["/srv", "/srv/db"], ids=["the disk", "a bind mount of its bare directory"])
+def test_not_even_force_starts_a_service_without_its_disk(point: str) -> None:
+    absent, on_disk = {"absent_disks": {point: ["/srv"]}}, shop(db=bind("/srv/db"))
+    with pytest.raises(Failure, match=r"db writes to the disk or share at /srv, which is not mounted.*forget-disk"):
+        plan("a", on_disk, {"is_forced": True}, **absent)
+    plan("b=db a", on_disk, **absent)
+    plan("a", shop(db=bind("/srv/db", read_only=True)), **absent)
+
+
+def test_a_service_that_mounts_the_disk_itself_may_start() -> None:
+    plan("a", shop(db=bind("/srv/db", bind={"propagation": "rshared"})), absent_disks={"/srv/db": ["/srv/db"]})
+
+
 def test_a_directory_that_never_had_files_is_not_lost() -> None:
     project, own = shop(db=bind("/srv/db")), claim("a", storage=("/srv/db",), used=())
     assert plan("", project, claims=[own], **after("a", project)).risks == []
@@ -162,7 +184,7 @@ def test_the_command_waits_for_a_host_that_has_not_caught_up(monkeypatch: pytest
     pauses: list[float] = []
     monkeypatch.setattr(polling, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append))
     monkeypatch.setattr(agent, "fetch_hosts", list)
-    monkeypatch.setattr(agent, "fetch_claims", lambda: data_claims.Claims([], next(answers, False), []))
+    monkeypatch.setattr(agent, "fetch_claims", lambda: data_claims.Claims([], next(answers, False), [], {}))
     assert agent.hosts() == []
     with pytest.raises(Failure, match="has not caught up"):
         agent.hosts()

@@ -3,18 +3,16 @@
 import json
 import os
 import stat
-import time
 from pathlib import Path
 
 import pytest
 
-from adapters.agent.runtimes.docker.path_sightings import ANY_DIRECTORY, covered_directory, sighting_of, storage_of
+from adapters.agent.runtimes.docker.mount_tables import Mounts
+from adapters.agent.runtimes.docker.path_sightings import read_path, sighting_of, storage_of
 from adapters.shared.docker.container import Mount
-from adapters.shared.docker.storage import Directories
+from adapters.shared.docker.storage import Directories, PathInspector
+from core.compose.disks import MountTable
 from core.containers.description import Sighting
-
-CLOCK_TICK_S = 0.02
-"""The kernel's file times advance in steps."""
 
 
 def test_a_directory_with_only_placeholders_and_runtime_files_has_no_data(tmp_path: Path) -> None:
@@ -25,18 +23,15 @@ def test_a_directory_with_only_placeholders_and_runtime_files_has_no_data(tmp_pa
     empty = sighting_of(str(tmp_path))
     (tmp_path / "base").mkdir()
     filled = sighting_of(str(tmp_path))
-    assert (empty.is_present, filled.is_present, empty.directory) == (False, True, filled.directory)
+    assert (empty.is_present, filled.is_present, empty.exists) == (False, True, True)
 
 
-def test_a_directory_that_is_created_again_is_another(tmp_path: Path) -> None:
-    path, sightings = tmp_path / "data", []
-    for _ in range(2):
-        path.mkdir()
-        sightings.append(sighting_of(str(path)))
-        path.rmdir()
-        time.sleep(CLOCK_TICK_S)
-    assert sightings[0].directory != sightings[1].directory
-    assert sighting_of(str(path)) == Sighting(str(path), False)
+def test_only_an_empty_file_is_expendable(tmp_path: Path) -> None:
+    (tmp_path / "log").touch()
+    (tmp_path / "rows").write_text("1")
+    (tmp_path / "data").mkdir()
+    assert [sighting_of(str(tmp_path / name)).is_expendable for name in ("log", "rows", "data")] == [True, False, False]
+    assert sighting_of(str(tmp_path / "gone")) == Sighting(str(tmp_path / "gone"), False)
 
 
 def test_a_path_that_cannot_be_read_is_unknown(tmp_path: Path) -> None:
@@ -44,18 +39,12 @@ def test_a_path_that_cannot_be_read_is_unknown(tmp_path: Path) -> None:
     assert sighting_of(str(tmp_path / "loop")) is None
 
 
-def test_a_ram_disk_is_recognised() -> None:
-    assert (sighting_of("/dev/shm").is_in_ram, sighting_of("/proc").is_in_ram) == (True, False)
-
-
-def test_only_another_file_system_covers_a_directory(tmp_path: Path) -> None:
-    mounted, former = str(tmp_path), sighting_of(str(tmp_path)).directory
-    assert covered_directory("/proc", mounted, former)
-    assert covered_directory("/proc", mounted, ANY_DIRECTORY) == former
-    assert not covered_directory(mounted, mounted, ANY_DIRECTORY)
-    assert not covered_directory("/proc", mounted, "another")
-    assert not covered_directory(str(tmp_path.parent), mounted, former)
-    assert not covered_directory("/proc", f"{mounted}/exited", former)
+def test_files_count_neither_in_a_bare_mount_point_nor_on_a_ram_disk(tmp_path: Path) -> None:
+    (tmp_path / "stray").touch()
+    root, path = "1 0 8:1 / / rw - ext4 disk rw", str(tmp_path)
+    assert read_path(path, Mounts("/proc/self", MountTable(root)), [path])[0] is None
+    in_ram = MountTable(f"{root}\n2 1 0:9 / {path} rw - tmpfs none rw")
+    assert read_path(path, Mounts("/proc/self", in_ram), [])[0].is_expendable
 
 
 @pytest.mark.parametrize(
@@ -76,4 +65,4 @@ def test_a_mount_has_the_identity_of_a_claim(tmp_path: Path, kind: str, name: st
         (tmp_path / "volumes" / volume / "opts.json").write_text(json.dumps(stored))
     (tmp_path / "link").symlink_to("/srv/disk")
     mount = Mount(kind, name, "local", source and str(tmp_path / source), "/data", is_writable=True)
-    assert storage_of(mount, Directories("/shop", str(tmp_path))) == expected
+    assert storage_of(mount, Directories("/shop", str(tmp_path)), PathInspector()) == expected

@@ -1,12 +1,14 @@
 """Tests what the agent reports about claimed volumes and paths."""
 
+import asyncio
 import threading
 from pathlib import Path
 
 import pytest
 
-from adapters.agent.runtimes.docker import declaration_files, disk_reads, storage_watch
+from adapters.agent.runtimes.docker import declaration_files, disk_reads
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
+from adapters.agent.runtimes.docker.disk_reads import DiskReads
 from adapters.agent.runtimes.docker.storage_watch import REMEMBERED_MAX, StorageWatch
 from core.containers.description import ClaimedService, Sighting
 from tests.unit.adapters.agent.loop_harness import run
@@ -43,81 +45,37 @@ def test_an_anonymous_volume_is_known_by_its_container() -> None:
     assert watch.sightings([source]) == (Sighting(source, False, True),)
 
 
-def test_a_path_that_hangs_is_unknown_and_delays_no_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    paths, release, readers = (str(tmp_path), "/hung"), threading.Event(), list[threading.Thread]()
+def test_a_path_that_hangs_is_unknown_and_delays_no_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    release, readers = threading.Event(), list[threading.Thread]()
 
-    def sighting_of(path: str) -> Sighting:
+    def read(path: str) -> str:
         if path == "/hung":
             readers.append(threading.current_thread())
             release.wait()
-        return Sighting(path, True)
+        return path
 
     async def test() -> None:
-        watch = StorageWatch()
-        watch.path_seen(Sighting("/hung", False))
-        monkeypatch.setattr(disk_reads, "WAIT_S", 0)
-        await watch.read_paths(["/hung"])
+        reads = DiskReads()
+        monkeypatch.setattr(disk_reads, "WAIT_S", 0.05)
+        while "/after" not in await reads.read_all(["/before", "/hung", "/after"], read):
+            pass
         monkeypatch.setattr(disk_reads, "WAIT_S", 600)
-        await watch.read_paths(paths)
-        assert watch.sightings(paths) == (Sighting(paths[0], True),)
+        assert list(await reads.read_all(["/hung", "/before"], read)) == ["/before"]
         monkeypatch.setattr(disk_reads, "BLOCKED_MAX", 1)
-        assert await watch.disks.read("/other", lambda: True) is None
+        assert (await reads.read("/other", lambda: True), await reads.read_all(["/other"], read)) == (None, {})
         release.set()
-        while not watch.has_files("/hung"):
-            await watch.read_paths(["/hung"])
+        while not await reads.read_all(["/hung"], read):
+            await asyncio.sleep(0)
 
-    monkeypatch.setattr(storage_watch, "sighting_of", sighting_of)
     run(test)
-    assert [thread.daemon for thread in readers] == [True, True]
+    assert all(thread.daemon for thread in readers)
 
 
-@pytest.mark.parametrize(
-    ("empty", "is_connected", "is_new"),
-    [("bare", False, True), ("", False, True), ("x", False, False), ("bare", True, False)],
-)
-def test_files_that_appear_while_docker_is_not_watched_may_be_a_containers(
-    empty: str, is_connected: bool, is_new: bool
-) -> None:
+def test_the_volumes_of_a_data_root_without_its_disk_are_unknown() -> None:
     watch = StorageWatch()
-    watch.listed([] if is_connected else None)
-    watch.path_seen(Sighting("/d", False, directory=empty))
-    watch.listed([])
-    watch.path_seen(Sighting("/d", True, directory="bare"))
-    assert watch.sightings(["/d"])[0].is_new == is_new
-    watch.path_seen(Sighting("/d", True, directory="disk"))
-    assert (watch.sightings(["/d"])[0].is_new, watch.former_directory("/d")) == (False, empty or "bare")
-
-
-def test_a_disk_may_cover_a_directory_that_docker_has_created_unseen() -> None:
-    watch = StorageWatch()
-    watch.path_seen(Sighting("/d", False))
-    watch.path_seen(Sighting("/d", True, directory="disk"))
-    assert watch.former_directory("/d") == storage_watch.ANY_DIRECTORY
-
-
-@pytest.mark.parametrize(("is_connected", "former"), [(False, "mount point"), (True, "")])
-def test_a_disk_may_cover_the_files_of_an_earlier_boot(is_connected: bool, former: str) -> None:
-    watch = StorageWatch()
-    watch.listed([] if is_connected else None)
-    watch.path_seen(Sighting("/d", True, directory="mount point"))
-    watch.listed([])
-    watch.path_seen(Sighting("/d", True, directory="disk"))
-    assert watch.former_directory("/d") == former
-
-
-@pytest.mark.parametrize(("is_late", "former"), [(True, storage_watch.ANY_DIRECTORY), (False, "")])
-def test_anything_may_have_happened_to_a_path_of_which_only_the_peers_knew(is_late: bool, former: str) -> None:
-    watch, calls = StorageWatch(), []
-    watch.on_late_paths = lambda: calls.append("inspect")
-    if is_late:
-        watch.watch_only([])
-    for _ in range(2):
-        watch.watch_only(["/d", "/placed"], unplaced=["/d"])
-        for path in ("/d", "/placed"):
-            watch.path_seen(Sighting(path, True, directory="disk"))
-    assert [sighting.is_new for sighting in watch.sightings(["/d", "/placed"])] == [is_late, False]
-    assert (watch.former_directory("/d"), watch.former_directory("/placed")) == (former, "")
-    assert calls == ["inspect"] * is_late
+    watch.listed(["v"])
+    watch.lacks_data_root = True
+    assert watch.sightings(["v", "other"]) == ()
 
 
 def test_a_pruned_volume_was_removed_on_purpose() -> None:

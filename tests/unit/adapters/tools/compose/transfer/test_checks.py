@@ -136,6 +136,13 @@ def test_a_move_that_cannot_work_is_refused(message: str) -> None:
         REFUSALS[message]()
 
 
+def test_nothing_is_copied_from_or_into_a_bare_mount_point() -> None:
+    absent = {"absent_disks": {"/var/lib/docker": ["/var/lib/docker"]}}
+    for end in (depart, arrive):
+        with pytest.raises(Failure, match="which is not mounted"):
+            end(**absent)
+
+
 def test_existing_files_are_refused() -> None:
     with pytest.raises(Failure, match="add --set-aside"):
         arrive(disk=OTHER_FILES)
