@@ -2,9 +2,11 @@
 
 The command reads only the default files and `.env`. A project that was started with `-f`, `--env-file`, `-p` or a shell
 variable would be recreated without them: on another directory, or with the example password. The containers' labels
-and mounts show that. Once the placement has created a container, any difference is the user's own edit.
+and mounts show that. Once the placement has created a container, any difference is the user's own edit, unless Compose
+has read further files, as a stack manager has it do.
 """
 
+import os
 from collections.abc import Collection, Iterator
 from pathlib import PurePath
 
@@ -34,6 +36,12 @@ def is_placed(invocation: Invocation) -> bool:
     return any(PurePath(name).parent == HOST_DIRECTORY for name in invocation.files)
 
 
+def has_other_variables(invocation: Invocation) -> bool:
+    """Return whether Compose has read another file of variables than the `.env` of its directory."""
+    own = os.path.normpath(os.path.join(invocation.directory, ".env"))
+    return any(os.path.normpath(name) != own for name in invocation.env_files)
+
+
 def differing_services(project: Project, other: Project, services: Collection[str]) -> tuple[str, ...]:
     """Return those of some services that two configurations define differently, with their networks and volumes."""
     return tuple(name for name in services if _definition(project, name) != _definition(other, name))
@@ -54,7 +62,7 @@ def lost_options(project: Project, situation: Situation) -> Iterator[str]:
 
 def changed_mounts(project: Project, situation: Situation) -> Iterator[str]:
     """Yield a sentence for each mount with data whose source would change, although the user has not edited it."""
-    for service, container in _unconverted(project, situation):
+    for service, container in (*_unconverted(project, situation), *_with_other_variables(project, situation)):
         if project.services[service].volumes_from:
             # Its mounts are those of another service, which is checked itself.
             continue
@@ -64,7 +72,7 @@ def changed_mounts(project: Project, situation: Situation) -> Iterator[str]:
                 yield (
                     f"{service} has its data at {old.target} in {old}, but would get "
                     f"{new.get(old.target, 'none or other storage')} there: if it was started with a variable of the "
-                    "shell, set that in .env"
+                    "shell or of --env-file, set that in .env"
                 )
 
 
@@ -88,6 +96,14 @@ def _unconverted(project: Project, situation: Situation) -> Iterator[tuple[str, 
             yield service, container
 
 
+def _with_other_variables(project: Project, situation: Situation) -> Iterator[tuple[str, DockerContainer]]:
+    """Those files may exist only in a stack manager's container, so the mounts are all that can be compared."""
+    for container in situation.containers:
+        service = project.service_of(container)
+        if service in project.services and has_other_variables(invocation_of(container)):
+            yield service, container
+
+
 def _is_kept(old: Storage, new: Storage | None, project: Project, service: str) -> bool:
     if new is not None:
         return new.identity == old.identity
@@ -108,7 +124,8 @@ def _lost_files(start: OtherStart, situation: Situation) -> str:
     names = [_relative(name, situation.directories.project) for name in invocation.files]
     env_files = [_relative(name, situation.directories.project) for name in invocation.env_files]
     options = (*(f"-f {name}" for name in names), *(f"--env-file {name}" for name in env_files))
-    remedies = [f"copy the variables of {' and '.join(env_files)} into .env"] if env_files else []
+    unread = " and ".join(name for name in env_files if name != ".env")
+    remedies = [f"copy the variables of {unread} into .env"] if unread else []
     if start.has_other_files:
         remedies.append(f"put this line into .env: {VARIABLE}={':'.join(names)}")
     return (

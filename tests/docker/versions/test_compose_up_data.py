@@ -102,6 +102,14 @@ def test_a_project_that_was_started_with_options_is_converted_only_with_them(pai
     assert a("docker exec $(docker ps -q) sh -c 'cat /data/rows; echo $PASSWORD'") == "orders\nreal"
 
 
+def test_a_placed_project_keeps_the_variables_of_a_stack_manager(pair: Pair) -> None:
+    a = Directory(pair, 0, "managed", {"db": IDLE | {"environment": ["PASSWORD=${PASSWORD:-example}"]}})
+    a("weave compose-up $A; echo PASSWORD=real >global.env; docker compose --env-file global.env --env-file .env up -d")
+    assert "copy the variables of global.env into .env" in a.refusal("weave compose-up")
+    a("cat global.env >>.env; weave compose-up")
+    assert a("docker exec managed-db-1 sh -c 'echo $PASSWORD'") == "real"
+
+
 def test_the_model_of_the_state_machine_treats_storage_as_docker_and_compose_do(pair: Pair) -> None:
     real = Directory(pair, 0, "shop", {"db": IDLE | {"volumes": ["/data"]}})
     model = ModelHost("a", {"db": ANONYMOUS})

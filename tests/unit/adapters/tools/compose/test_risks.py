@@ -47,6 +47,14 @@ def started_with(project: str = "shop", directory: str = "/shop", *files: str, e
     return {"other_starts": [OtherStart(invocation, ("db",), has_other_files=len(files) > 1)]}
 
 
+def by_a_manager(env_files: str) -> dict:
+    """Return the fields of a situation in which db was started on /shop/live, with a placement and `--env-file`."""
+    db = container("db", path="/shop/live")
+    files = {"working_dir": "/shop", "config_files": "/var/lib/weave-compose/shop.yaml", "environment_file": env_files}
+    labels = {f"{COMPOSE_PROJECT}.{key}": value for key, value in files.items()}
+    return {"containers": [db._replace(labels={**db.labels, **labels})], "paths": PATHS | {"/shop": HostPath("/shop")}}
+
+
 def in_a_clone(*, has_old_files: bool = True) -> dict:
     """Return the fields of a situation in which the command runs in /clone, and no longer in /shop."""
     old = {path: HostPath(path, has_files=has_old_files) for path in ("/shop", "/shop/data")}
@@ -136,6 +144,12 @@ RISKY = {
     "another project name": ("a", shop(), started_with("live"), "add COMPOSE_PROJECT_NAME=live to .env"),
     "another directory": ("a", shop(), started_with("shop", "/opt/shop", "compose.yaml"), "started in /opt/shop"),
     "a variable of the shell": ("a", IN_PROJECT, here(path="/shop/live"), "would get directory /shop/data"),
+    "a stack manager's variable after the conversion": (
+        "",
+        IN_PROJECT,
+        by_a_manager("../global.env,/shop/.env") | after("a", IN_PROJECT),
+        "would get directory /shop/data",
+    ),
     "a mount that the files lack": ("a", shop(db={}), here(), "would get none"),
     "an anonymous volume that gets a name": ("a", shop(), here(volume=ANONYMOUS), "would get volume shop_data"),
     # A second checkout
@@ -166,6 +180,7 @@ HARMLESS = {
         IN_SRV,
         RUNS_IN_SHOP | after("a", IN_PROJECT) | {"paths": in_a_clone()["paths"]},
     ),
+    "an edit of .env that a stack manager has named": ("", IN_PROJECT, by_a_manager("./.env") | after("a", IN_PROJECT)),
     "a new installation": ("b=db a", IN_PROJECT, {}),
     "a conversion": ("a=db b", shop(), {"containers": [container("db", volume="shop_data"), container("web")]}),
     "a conversion after down": ("a=db b", IN_PROJECT, with_files("/shop/data")),
