@@ -44,6 +44,7 @@ LEAVE_S = 30.0
 STOP_S = 2.0
 """The drain timeout without a successor."""
 MEDIA_TYPE = "application/vnd.docker.plugins.v1.2+json"
+WITHOUT_ARGUMENTS = (".Activate", ".GetCapabilities", ".GetDefaultAddressSpaces")
 
 Method = Callable[[Body], Awaitable[Body]]
 
@@ -166,7 +167,7 @@ class PluginServer:
 
     async def _call_driver(self, name: str, body: bytes) -> bytes:
         try:
-            return _response(200, await self._methods[name](_parse(body)))
+            return _response(200, await self._methods[name](_parse(name, body)))
         except PluginError as error:
             self._log(LogLevel.WARNING, f"{name}: {error}")
             self.on_refused()
@@ -183,10 +184,13 @@ class PluginServer:
             return _failure(PluginError(f"{name} failed unexpectedly: {error!r}; the agent's log has the details", 500))
 
 
-def _parse(raw: bytes) -> Body:
-    """Return the JSON object in a body; an empty object for an empty body. Raises: PluginError."""
-    if not raw.strip():
+def _parse(method: str, raw: bytes) -> Body:
+    """Return the JSON object in a body; an empty object for a method without arguments. Raises: PluginError."""
+    if not raw.strip() and method.endswith(WITHOUT_ARGUMENTS):
         return {}
+    if not raw.strip():
+        # Docker repeats a request whose connection has broken, but has used up its body. Source: moby, pkg/plugins.
+        raise PluginError(f"weavenet's plugin has restarted during {method}, so Docker's request was lost: try again")
     try:
         body = json.loads(raw)
     except (ValueError, RecursionError) as error:

@@ -54,6 +54,16 @@ def test_malformed_request_body_never_causes_a_server_error(tmp_path: Path) -> N
     asyncio.run(scenario())
 
 
+def test_request_that_docker_repeats_without_its_body_names_the_restart(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with PluginHarness(tmp_path) as plugin:
+            for name in METHODS[1:]:
+                status, response = await plugin.send(docker_request(f"/{name}", b""))
+                assert (status, "plugin has restarted" in response["Err"]) == (400, True), name
+
+    asyncio.run(scenario())
+
+
 METHODS = [
     "Plugin.Activate",
     "NetworkDriver.CreateNetwork",
@@ -139,7 +149,7 @@ def test_unexpected_error_of_a_driver_is_logged_and_reported(tmp_path: Path, mon
 
     async def scenario() -> None:
         async with PluginHarness(tmp_path) as plugin:
-            status, response = await plugin.call("NetworkDriver.Join")
+            status, response = await plugin.call("NetworkDriver.Join", {})
             assert status == 500
             assert "too many open files" in response["Err"]
             assert "Traceback" in plugin.notes[-1]
@@ -160,7 +170,7 @@ def test_request_in_progress_is_completed_after_a_handover(tmp_path: Path, monke
     async def scenario() -> None:
         plugin = PluginHarness(tmp_path)
         await plugin.start()
-        call = asyncio.create_task(plugin.call("NetworkDriver.Join"))
+        call = asyncio.create_task(plugin.call("NetworkDriver.Join", {}))
         await started.wait()
         closing = asyncio.create_task(plugin.server.close(has_successor=True))
         await asyncio.wait((closing,), timeout=0.05)
