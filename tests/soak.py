@@ -1,7 +1,7 @@
-"""`make soak`: runs every simulator profile, and the migration, on fresh seeds for a fixed time or number of seeds.
+"""`make soak`: runs every simulator profile, the migration and the Compose operator, on fresh seeds.
 
-The profile `swarm` gets half of the time, and the others share the rest. The first seed is random and printed, and the
-scenario of each failing seed is written to `build/soak`.
+The profile `swarm` gets half of the time, the operator an eighth, and the others share the rest. The first seed is
+random and printed, and the scenario of each failing seed is written to `build/soak`.
 """
 
 import argparse
@@ -21,6 +21,7 @@ from sim.explore.local_workers import Workers
 from sim.generate import SWARM
 from sim.migration import migrate
 from sim.run import PROFILES
+from tests.laws.compose_operator import keeps_promises
 
 SEEDS_MAX = 1_000_000
 """Per profile; more than a week's worth on two cores."""
@@ -57,7 +58,7 @@ def main(argv: Sequence[str]) -> int:
     seeds = range(args.first_seed, args.first_seed + (args.seeds or SEEDS_MAX))
     half = math.inf if args.seeds else args.minutes * 60 / 2
     # The migration takes the place of `swarm` in this count.
-    seconds = half / len(PROFILES)
+    seconds = half * 3 / 4 / len(PROFILES)
     print(f"soak: {len(PROFILES)} profiles, starting at seed {seeds.start}", flush=True)
     failed = []
     for profile in PROFILES:
@@ -74,6 +75,8 @@ def main(argv: Sequence[str]) -> int:
             failed.append(profile)
     if not _migrations_pass(seeds, seconds):
         failed.append("migration")
+    if not _histories_pass(seeds, half / 4):
+        failed.append("operator")
     print(f"soak: FAILED: {', '.join(failed)}" if failed else "soak: all seeds passed")
     return 1 if failed else 0
 
@@ -90,6 +93,16 @@ def _migrations_pass(seeds: range, seconds: float) -> bool:
             return False
     print(f"migration, seeds {seeds.start}:{seeds.start + count}: {count} run, 0 failed", flush=True)
     return True
+
+
+def _histories_pass(seeds: range, seconds: float) -> bool:
+    """Play an operator of a Compose project, with late disks, boots and plain Compose."""
+    deadline = time.monotonic() + seconds
+    timely = takewhile(lambda seed: seed == seeds.start or time.monotonic() < deadline, seeds)
+    kept = [keeps_promises(seed) for seed in timely]
+    counts = f"{len(kept)} run, {kept.count(False)} failed"
+    print(f"python -m tests.laws.compose_operator {seeds.start} {len(kept)}: {counts}", flush=True)
+    return all(kept)
 
 
 if __name__ == "__main__":

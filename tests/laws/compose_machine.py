@@ -1,6 +1,6 @@
 """A machine whose Docker (`compose_model.py`) has disks, restart policies, and the plugin.
 
-Every service has `restart: unless-stopped`. The order of a start is that of Docker 20.10 or 28.
+Every service has `restart: unless-stopped`. The order of a start is that of Docker 20.10, 28 or 29.
 """
 
 import contextlib
@@ -29,6 +29,8 @@ class Instance(Container):
     created_ms: int = 0
     started_ms: int = 0
     is_on_weavenet: bool = False
+    has_lost_network: bool = False
+    """Docker 29 has deleted the network from its settings, so it would start without any."""
     restarts: bool = False
     """Its restart policy starts it at the next boot."""
     is_wanted: bool = False
@@ -67,6 +69,10 @@ class Machine(ModelHost):
     chance: random.Random
     has_docker_28: bool
     """Otherwise it has 20.10, which does not let the plugin identify a container during a boot."""
+    has_docker_29: bool
+    """It is like 28, but takes its network from a container that the plugin refuses."""
+    refused_endpoints: dict = field(default_factory=dict)
+    """The agent's file of that name."""
     agent: Agent = field(init=False)
     by_service: dict[str, Instance] = field(default_factory=dict)
     disks: Disks
@@ -79,6 +85,10 @@ class Machine(ModelHost):
     """The host's file, `weave.yaml` and the known disks in weavenet's backup. The simulator keeps the journal's."""
 
     __eq__, __hash__ = object.__eq__, object.__hash__
+
+    @property
+    def docker_version(self) -> str:
+        return "29" if self.has_docker_29 else "28" if self.has_docker_28 else "20.10"
 
     @property
     def running(self) -> list[Instance]:
@@ -172,11 +182,13 @@ class Machine(ModelHost):
             self._fail(container, f"{NO_NETWORK}: it was removed")
         if self.has_docker_28 and container.storage:
             self.disks.create(container.storage)
-        asks = asks and container.is_on_weavenet
-        if container.is_on_weavenet and (why := self.agent.attach(container)):
+        joins = container.is_on_weavenet and not container.has_lost_network
+        asks = asks and joins
+        if joins and (why := self.agent.attach(container)):
             self._fail(container, f"{NO_NETWORK}: {why}")
         if asks and (why := self.agent.join(container)):
             self.observer.refused(self, container, why)
+            container.has_lost_network = self.has_docker_29
             self._fail(container, why)
         container.mounted = self.disks.create(container.storage) if container.storage else None
         container.is_running = container.restarts = container.has_run = True

@@ -7,7 +7,7 @@
 
 At most one host is down or cut off at a time, so that the network always has a memory.
 
-To try further histories: `python -m tests.laws.compose_operator FIRST_SEED COUNT`.
+`make soak` plays fresh histories. To repeat some: `python -m tests.laws.compose_operator FIRST_SEED COUNT`.
 """
 
 import contextlib
@@ -47,8 +47,8 @@ class Operator:
         self._judge = Judge()
         self._network = self._judge.network = Network(seed, self._sources, self._judge)
         self._commands, self._note = Commands(self._network, self._judge, self._chance), self._judge.note
-        with_28 = [machine.name for machine in self._network.running if machine.has_docker_28]
-        self._judge.history.append(f"seed {seed}: Docker 28 on {', '.join(with_28) or 'no host'}")
+        versions = (f"{machine.docker_version} on {machine.name}" for machine in self._network.running)
+        self._judge.history.append(f"seed {seed}: Docker {', '.join(versions)}")
 
     def play(self) -> None:
         """Deploy the project, and take random steps. Raises: Broken."""
@@ -183,6 +183,11 @@ class Operator:
             if self._judge.data[name].is_held_by(machine):
                 self._judge.data[name].version = None
             machine.remove_volume(name)
+        data = self._judge.data[self._sources[self._db]]
+        if data.source.startswith("/") and data.is_held_by(machine) and not machine.by_service:
+            self._note(machine, f"rm -r {data.source}")
+            machine.disks.remove(data.source)
+            self._commands.docker_compose(machine, "up")
         self._commands.settle()
         self.repeat(machine)
 
@@ -326,22 +331,26 @@ class Operator:
             self._commands.remove_hosts(self._chance.choice(self._network.connected))
 
 
+def keeps_promises(seed: int) -> bool:
+    """Play one history, and print it if it breaks a promise."""
+    try:
+        with contextlib.redirect_stderr(io.StringIO()):
+            Operator(seed).play()
+    except Broken as broken:
+        print(broken, end="\n\n", flush=True)
+        return False
+    except Exception as error:
+        error.add_note(f"seed {seed}")
+        raise
+    return True
+
+
 def main() -> int:
-    """Play a range of seeds, and print the histories that break a promise."""
+    """Play a range of seeds."""
     first, count = map(int, sys.argv[1:])
-    failed = 0
-    for seed in range(first, first + count):
-        try:
-            with contextlib.redirect_stderr(io.StringIO()):
-                Operator(seed).play()
-        except Broken as broken:
-            failed += 1
-            print(broken, end="\n\n", flush=True)
-        except Exception as error:
-            error.add_note(f"seed {seed}")
-            raise
-    print(f"{count - failed} of {count} histories keep all promises")
-    return int(failed > 0)
+    kept = sum(map(keeps_promises, range(first, first + count)))
+    print(f"{kept} of {count} histories keep all promises")
+    return int(kept < count)
 
 
 if __name__ == "__main__":
