@@ -27,6 +27,7 @@ SYSTEM_TREES = (
     *("/etc/ca-certificates", "/etc/pki/ca-trust", "/etc/ssl/certs"),
 )
 """A service that mounts anything in these directories wants its own host's."""
+_IN_SYSTEM_TREES = tuple(f"{tree}/" for tree in SYSTEM_TREES)
 SYSTEM_PATHS = (
     *("/", "/etc", "/usr", "/etc/group", "/etc/hostname", "/etc/hosts", "/etc/localtime", "/etc/lsb-release"),
     *("/etc/machine-id", "/etc/nsswitch.conf", "/etc/os-release", "/etc/passwd", "/etc/resolv.conf", "/etc/shadow"),
@@ -108,19 +109,20 @@ def is_data(source: Volume | HostPath, directories: Directories, *, is_writable:
         return False
     if source.is_share:
         return False
-    path = PurePath(source.path)
+    # Comparing `PurePath`s would take most of the time of a project with hundreds of mounts.
+    inside = f"{source.path}/"
     # The project itself may be in /tmp, or in a volume of a stack manager.
-    is_in_project = directories.project != "/" and path.is_relative_to(directories.project)
+    is_in_project = directories.project != "/" and inside.startswith(f"{directories.project}/")
     # A stack manager mounts `volumes` itself, to browse those of its own host.
-    is_in_volume = any(PurePath(root, "volumes") in path.parents for root in (DOCKER_DIRECTORY, directories.docker))
-    if is_in_project or is_in_volume or path.is_relative_to(REMOVABLE_DISKS):
+    is_in_volume = source.path.startswith((f"{DOCKER_DIRECTORY}/volumes/", f"{directories.docker}/volumes/"))
+    if is_in_project or is_in_volume or inside.startswith(f"{REMOVABLE_DISKS}/"):
         return True
-    return not any(path.is_relative_to(tree) for tree in (*SYSTEM_TREES, directories.docker))
+    return not inside.startswith((*_IN_SYSTEM_TREES, f"{directories.docker}/"))
 
 
 def is_monitored(path: PurePath, directories: Directories) -> bool:
     """Return whether only monitoring tools mount a path, which then shares nothing with the data inside it."""
-    contains_docker = PurePath(directories.docker).is_relative_to(path)
+    contains_docker = f"{directories.docker}/".startswith(f"{path}/")
     return contains_docker or str(path) in (DOCKER_DIRECTORY, "/tmp", "/var/log", *SYSTEM_PATHS)
 
 
@@ -167,13 +169,13 @@ class PathInspector:
 
     def __call__(self, source: str) -> HostPath:
         """Describe a path, which need not exist."""
-        path = PurePath(os.path.realpath(source))
-        kind, has_files = _contents(str(path))
+        path = os.path.realpath(source)
+        kind, has_files = _contents(path)
         file_system = _file_system_of(path, self._file_systems)
         if file_system == "autofs":
             # Reading the path has mounted it.
             file_system = _file_system_of(path, mounted_file_systems())
-        return HostPath(str(path), kind, has_files, file_system, exists=has_files or os.path.exists(path))
+        return HostPath(path, kind, has_files, file_system, exists=has_files or os.path.exists(path))
 
 
 def mounted_file_systems() -> dict[str, str]:
@@ -190,8 +192,10 @@ def file_systems(mounts: str) -> dict[str, str]:
     return types
 
 
-def _file_system_of(path: PurePath, types: Mapping[str, str]) -> str:
-    return next((types[str(parent)] for parent in (path, *path.parents) if str(parent) in types), "")
+def _file_system_of(path: str, types: Mapping[str, str]) -> str:
+    while path and path not in types:
+        path = path.rpartition("/")[0]
+    return types.get(path or "/", "")
 
 
 def _contents(path: str) -> tuple[PathKind, bool]:

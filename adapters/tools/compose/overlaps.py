@@ -4,8 +4,7 @@ Two mounts overlap if one contains the other, and one of them is data. A volume 
 Only a host that runs one of the two services judges them, because only it knows whether the path is a network share.
 """
 
-import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import PurePath
 
@@ -47,10 +46,9 @@ class _Place:
 
 def parted_overlaps(project: Project, placement: Placement, situation: Situation) -> list[Overlap]:
     """Return the overlaps that a placement splits, except for a shared named volume (`data.parted_volumes`)."""
-    places = list(_places(project, situation))
     overlaps = (
         Overlap(written.service, other.service, str(_shared_path(written, other)))
-        for written, other in itertools.permutations(places, 2)
+        for written, other in _nested_pairs(list(_places(project, situation)))
         if written.is_data and _is_split(written, other, placement, situation)
     )
     return list(dict.fromkeys(overlaps))
@@ -76,6 +74,18 @@ def is_written(storage: Storage, project: Project, situation: Situation) -> bool
     return any(place.is_data and are_nested(path, place.path) for place in _places(project, situation))
 
 
+def _nested_pairs(places: Sequence[_Place]) -> list[tuple[_Place, _Place]]:
+    """Return the pairs of which one contains the other, each in both orders. A project may have a thousand mounts."""
+    by_path: dict[tuple[str, ...], list[int]] = {}
+    for index, place in enumerate(places):
+        by_path.setdefault(place.path.parts, []).append(index)
+    pairs = set[tuple[int, int]]()
+    for parts, inner in by_path.items():
+        outer = [index for length in range(len(parts) + 1) for index in by_path.get(parts[:length], ())]
+        pairs.update(pair for one in inner for other in outer for pair in ((one, other), (other, one)))
+    return [(places[one], places[other]) for one, other in sorted(pairs) if one != other]
+
+
 def _is_split(written: _Place, other: _Place, placement: Placement, situation: Situation) -> bool:
     hosts, other_hosts = placement[written.service], placement[other.service]
     if situation.me not in (*hosts, *other_hosts):
@@ -86,8 +96,8 @@ def _is_split(written: _Place, other: _Place, placement: Placement, situation: S
         return False
     if other.path == PurePath(situation.directories.docker, "volumes"):
         # A backup of all volumes may run on further hosts, and saves those that each one has.
-        return are_nested(written.path, other.path) and not set(hosts) <= set(other_hosts)
-    return are_nested(written.path, other.path)
+        return not set(hosts) <= set(other_hosts)
+    return True
 
 
 def _shared_path(written: _Place, other: _Place) -> PurePath:

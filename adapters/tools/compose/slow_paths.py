@@ -1,6 +1,6 @@
 """Reads paths with a time limit, because any access to a share whose server is down blocks indefinitely.
 
-Each read runs in a daemon thread, which is abandoned if it hangs, and does not delay the command's exit.
+Reads run in daemon threads, which are abandoned if they hang, and do not delay the command's exit.
 """
 
 import os
@@ -14,6 +14,8 @@ OWN_S = 30.0
 """How long the project's own paths may take. A disk may have to spin up, or a share to be mounted on demand."""
 FOREIGN_S = 2.0
 """How long the paths of other projects may delay the command."""
+IN_TURN_S = 0.5
+"""How long one thread may read the paths in turn, before each gets its own. A thread costs more than a read."""
 
 
 def read_own[Result](read: Callable[[str], Result], paths: Iterable[str]) -> dict[str, Result]:
@@ -37,19 +39,25 @@ def real_paths(paths: Iterable[str]) -> dict[str, str]:
 def _read_all[Result](read: Callable[[str], Result], paths: list[str], limit_s: float) -> dict[str, Result]:
     results: dict[str, Result] = {}
     errors: list[Exception] = []
+    deadline_s = time.monotonic() + limit_s
 
-    def run(path: str) -> None:
+    def run(some: list[str]) -> None:
         try:
-            results[path] = read(path)
+            for path in some:
+                results[path] = read(path)
         except Exception as error:
             errors.append(error)
 
-    threads = [threading.Thread(target=run, args=(path,), daemon=True) for path in paths]
-    for thread in threads:
-        thread.start()
-    deadline_s = time.monotonic() + limit_s
-    for thread in threads:
-        thread.join(max(0.0, deadline_s - time.monotonic()))
+    def run_until(groups: list[list[str]], end_s: float) -> None:
+        threads = [threading.Thread(target=run, args=(group,), daemon=True) for group in groups]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(max(0.0, end_s - time.monotonic()))
+
+    run_until([paths], time.monotonic() + min(IN_TURN_S, limit_s / 2))
+    if not errors:
+        run_until([[path] for path in paths if path not in results], deadline_s)
     if errors:
         raise errors[0]
     return {path: results[path] for path in paths if path in results}
