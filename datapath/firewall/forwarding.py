@@ -38,6 +38,8 @@ INHERITED_BITS = {4: 0x1, 6: 0x2}
 """0.18.0 has set the switch to 1. Until the next boot, nobody can tell who relies on it."""
 ROUTER_TAG = RECORD_BASE | 0x80
 """The tag of an interface that forwarded IPv4 by itself before we turned the switch on."""
+DEFAULT = "default"
+"""The settings that a new interface inherits, including its tag."""
 
 
 def is_on(version: int) -> bool:
@@ -109,7 +111,8 @@ def _record(version: int) -> None:
     """Record that the switch is about to be ours, and which interfaces forward without it."""
     _write(RECORD, RECORD_BASE | _recorded_bits() & ~INHERITED_BITS[version] | OURS_BITS[version])
     if version == 4:
-        for name in _foreign_interfaces():
+        # The default comes first, because the kernel also copies it to some existing interfaces.
+        for name in (DEFAULT, *_foreign_interfaces()):
             tag = CONF[4] / name / "tag"
             if _read(CONF[4] / name / "forwarding") != OFF:
                 _write(tag, ROUTER_TAG)
@@ -134,11 +137,11 @@ def _turn_on(version: int) -> None:
         for file in sorted(CONF[6].glob("*/accept_ra")):
             # With forwarding on, the host ignores router advertisements unless this is 2, and would lose its default
             # route.
-            if file.parent.name not in ("all", "default") and _read(file) == 1:
+            if file.parent.name not in ("all", DEFAULT) and _read(file) == 1:
                 _write(file, 2)
     SWITCHES[version].write_text(str(OURS), encoding="ascii")
     # Network managers copy this value to their interfaces, and may know only 0 and 1.
-    _write(CONF[version] / "default/forwarding", ON)
+    _write(CONF[version] / DEFAULT / "forwarding", ON)
     if version == 6:
         # The kernel sends no notification when this switch changes from 2 to 1, but does when that enables `lo`.
         _write(CONF[6] / "lo/forwarding", OFF)
@@ -150,6 +153,8 @@ def _turn_off(version: int) -> None:
     _write(SWITCHES[version], OFF)
     # The IPv4 switch would enable ICMP redirects, which the administrator may have disabled.
     _write(redirects, accepts_redirects)
+    if version == 4 and _read(CONF[4] / DEFAULT / "tag") == ROUTER_TAG:
+        _write(CONF[4] / DEFAULT / "forwarding", ON)
     for name in routers:
         _write(CONF[version] / name / ("forwarding" if version == 4 else "force_forwarding"), ON)
 

@@ -78,6 +78,20 @@ def test_interfaces_that_forwarded_by_themselves_keep_doing_so(host: Namespace, 
         assert (pings(neighbours["campus"], LAN[4]), pings(neighbours["uplink"], LAN[4])) == (True, False)
 
 
+def test_new_interfaces_keep_forwarding_if_that_was_their_default(host: Namespace, neighbours: Machines) -> None:
+    run(host, "sysctl -w net.ipv4.conf.default.forwarding=1 net.ipv4.conf.lan.forwarding=1")
+    run(host, "sysctl -w net.ipv4.conf.campus.forwarding=0 net.ipv4.conf.uplink.forwarding=0")
+    host.run(lambda: nat.ensure(RULES))
+    ip(host, "link delete campus", f"link add vpn up type veth peer name eth0 netns {neighbours['campus'].name}")
+    ip(host, "address add 198.51.100.1/24 dev vpn")
+    ip(neighbours["campus"], "link set eth0 up", "address add 198.51.100.2/24 dev eth0")
+    ip(neighbours["campus"], "route add default via 198.51.100.1")
+    repair(host)
+    assert (pings(neighbours["campus"], LAN[4]), pings(neighbours["uplink"], LAN[4])) == (True, False)
+    host.run(nat.remove)
+    assert (pings(neighbours["campus"], LAN[4]), setting(host, "net.ipv4.conf.default.forwarding")) == (True, 1)
+
+
 def test_guests_of_a_new_bridge_get_out_only_until_the_agent_has_seen_it(host: Namespace, neighbours: Machines) -> None:
     host.run(lambda: nat.ensure(RULES))
     into_bridge(host, "campus", "198.51.100.1/24")
