@@ -54,9 +54,10 @@ TO_BRIDGE = 'meta oifkind "bridge"'
 
 
 def sets(guarded: Sequence[GuardedPorts]) -> tuple[Set, ...]:
-    """Return a set for each list of admitted clients."""
+    """Return a set for each list of admitted clients, and for the host's ports that share a list."""
     by_name = {_set_name(ports): ports for ports in guarded}
-    return tuple(range_set(name, version_of(ports.address), ports.clients) for name, ports in by_name.items())
+    clients = (range_set(name, version_of(ports.address), ports.clients) for name, ports in by_name.items())
+    return (*clients, *dict.fromkeys(_groups(guarded).values()))
 
 
 def chains(guarded: Sequence[GuardedPorts]) -> tuple[Chain, ...]:
@@ -67,14 +68,11 @@ def chains(guarded: Sequence[GuardedPorts]) -> tuple[Chain, ...]:
         rules.append(("unadmitted", f"update @{REFUSAL_SETS[version]} {{ {key} counter }}"))
     rules.append(("unadmitted", "drop"))
     rules.append(("masqueraded", "ct status & snat == 0 accept"))
-    groups: dict[GuardedPorts, list[GuardedPorts]] = {}
-    for ports in guarded:
-        groups.setdefault(replace(ports, host_port=0, port=0, size=0), []).append(ports)
-    for common, members in groups.items():
-        rules += _group_rules(common, _port_set((it.host_port, it.size) for it in members))
+    for common, host_ports in _groups(guarded).items():
+        rules += _group_rules(common, f"@{host_ports.name}")
     for protocol in dict.fromkeys(ports.protocol for ports in guarded):
-        inner = _port_set((it.port, it.size) for it in guarded if it.protocol == protocol)
-        to_container = f"meta l4proto {protocol} th dport {inner} {TO_BRIDGE}"
+        inner = ", ".join(_port_elements((it.port, it.size) for it in guarded if it.protocol == protocol))
+        to_container = f"meta l4proto {protocol} th dport {{ {inner} }} {TO_BRIDGE}"
         rules.append(("from_host", f"{to_container} {IS_NOT_TRANSLATED} {set_mark(JUDGED)}"))
     return chains_of(HOOKS, rules)
 
@@ -88,6 +86,19 @@ def parse(listing: Listing) -> Iterator[GuardedPorts]:
         bounds = sorted(tuple(map(address_of, text.split("-"))) for text in parse_ranges(listing.elements(set_name)))
         clients = tuple("-".join(map(address_text, pair)) for pair in bounds)
         yield GuardedPorts(address, protocol, host_port, port, size, clients, admits_host == "True")
+
+
+def _groups(guarded: Sequence[GuardedPorts]) -> dict[GuardedPorts, Set]:
+    """Return the set of the host's ports for each combination of address, protocol and clients."""
+    ranges: dict[GuardedPorts, list[tuple[int, int]]] = {}
+    for ports in guarded:
+        ranges.setdefault(replace(ports, host_port=0, port=0, size=0), []).append((ports.host_port, ports.size))
+    return {common: _named_port_set(_port_elements(members)) for common, members in ranges.items()}
+
+
+def _named_port_set(elements: tuple[str, ...]) -> Set:
+    """nft 1.0.6 lists an anonymous set after `ct original proto-dst` in a form that it cannot load again."""
+    return Set(f"ports_{_digest(elements)}", "type inet_service; flags interval", elements)
 
 
 def _group_rules(common: GuardedPorts, host_ports: str) -> Iterator[tuple[str, str]]:
@@ -111,8 +122,8 @@ def _group_rules(common: GuardedPorts, host_ports: str) -> Iterator[tuple[str, s
         yield "from_proxy", f'{leaving} oifname "lo" drop'
 
 
-def _port_set(ranges: Iterable[tuple[int, int]]) -> str:
-    """Return an anonymous set, given the first port and the size of ranges. An old nft rejects overlapping ones."""
+def _port_elements(ranges: Iterable[tuple[int, int]]) -> tuple[str, ...]:
+    """Return a set's elements, given the first port and the size of ranges. An old nft rejects overlapping ones."""
     merged: list[tuple[int, int]] = []
     for first, size in sorted(ranges):
         last = first + size - 1
@@ -120,13 +131,15 @@ def _port_set(ranges: Iterable[tuple[int, int]]) -> str:
             merged[-1] = (merged[-1][0], max(merged[-1][1], last))
         else:
             merged.append((first, last))
-    elements = (str(first) if first == last else f"{first}-{last}" for first, last in merged)
-    return f"{{ {', '.join(elements)} }}"
+    return tuple(str(first) if first == last else f"{first}-{last}" for first, last in merged)
 
 
 def _set_name(ports: GuardedPorts) -> str:
-    digest = hashlib.blake2s(" ".join(ports.clients).encode(), digest_size=8).hexdigest()
-    return f"clients_{version_of(ports.address)}_{digest}"
+    return f"clients_{version_of(ports.address)}_{_digest(ports.clients)}"
+
+
+def _digest(elements: Iterable[str]) -> str:
+    return hashlib.blake2s(" ".join(elements).encode(), digest_size=8).hexdigest()
 
 
 def _note(ports: GuardedPorts) -> str:

@@ -58,6 +58,7 @@ EGRESS = EgressFirewall(
     covers_host=True,
     guarded=(
         GuardedPorts("::", 6, 5432, 80, 1, (), admits_host=True),
+        GuardedPorts("::", 6, 8443, 443, 1, (), admits_host=True),
         GuardedPorts("192.0.2.1", 17, 8000, 7000, 10, ("198.51.100.0-198.51.100.255",), admits_host=False),
     ),
 )

@@ -63,6 +63,8 @@ IS_INTACT: dict[str, Callable[[NftablesCache], bool]] = {
     "inet weave-services": lambda cache: services.observe("weave", cache, StaleUdpFlows()).is_intact,
 }
 """The tables that the reconciler observes."""
+IN_CONTAINERS = ("inet weave-gwbridge", "inet weave-return-")
+"""The tables that exist only in a container's namespace."""
 
 
 def nft(script: str) -> str:
@@ -142,6 +144,24 @@ def test_each_table_with_a_wrong_rule_or_policy_is_not_intact(host: Namespace, t
 
     prepare(host)
     host.run(check)
+
+
+@pytest.mark.quick
+def test_saved_ruleset_loads_before_any_device_exists(host: Namespace) -> None:
+    """At a boot, one line that nft rejects would leave the host without its own firewall."""
+
+    def save() -> str:
+        for name, write in WRITERS.items():
+            if not name.startswith(IN_CONTAINERS):
+                write(host.path)
+        return nft("list ruleset")
+
+    prepare(host)
+    saved, booted = host.run(save), Namespace()
+    try:
+        booted.run(lambda: nftables.check(saved))
+    finally:
+        booted.remove()
 
 
 def test_tables_follow_a_renamed_bridge(host: Namespace) -> None:
