@@ -116,6 +116,7 @@ class Player:
                     return Difference(index, expected, seen)
                 if say:
                     say(f"  {seen}")
+                self._end_exchange()
             situation.advance(step)
         return None
 
@@ -132,6 +133,13 @@ class Player:
         if pace.is_careful and has_new_policy:
             self._weavenet.wait_for_enforcement()
         time.sleep(max(pace.quiet_s if pace.is_careful else 0, self._linger_s(pace)))
+
+    def _end_exchange(self) -> None:
+        """Leave no segment for a later step, where it would decide whether a bridge floods."""
+        for stage in self._stages:
+            stage.send_delayed_acks()
+        if self._weavenet.has_sleeve and self._stages[1].connections:
+            time.sleep(SLEEVE_LINGER_S)
 
     def _linger_s(self, pace: Pace) -> float:
         return max(pace.linger_s, SLEEVE_LINGER_S if self._weavenet.has_sleeve else 0)

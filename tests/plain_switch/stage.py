@@ -155,6 +155,12 @@ class Stage:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return sock
 
+    def send_delayed_acks(self) -> None:
+        """Send them now. A timer would fire in a different step on each network, so one bridge would learn sooner."""
+        for connection in self.connections.values():
+            for sock in (connection.client, connection.server):
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
     def drop_connection(self, number: int) -> None:
         connection = self.connections.pop(number)
         connection.client.close()

@@ -1,6 +1,8 @@
 """The shrunk stories of past faults, and a short sample of `make twin`."""
 
+import socket
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,8 +10,10 @@ import pytest
 
 from tests.plain_switch import accepted, story_file
 from tests.plain_switch.generate import generate
+from tests.plain_switch.player import HASTY
 from tests.plain_switch.search import Search
 from tests.plain_switch.situation import Situation
+from tests.plain_switch.steps import Connect, Story, Talk
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -17,6 +21,7 @@ pytestmark = NEEDS_PRIVILEGES
 SEEDS = (*range(10), *range(81, 91), *range(120, 125), *range(180, 190))
 """From four eras. They need few changes, and partly the same hosts as the stored stories, which saves most time."""
 GENERATED = pytest.mark.nightly("a sample of make twin")
+DELAYED_ACK_MAX_S = 0.2
 STORIES = {
     **{path.stem: story_file.loads(path.read_text()) for path in Path(__file__).with_name("stories").glob("*.json")},
     **{f"seed{seed}": generate(seed) for seed in SEEDS},
@@ -40,6 +45,18 @@ def test_no_accepted_difference_skips_a_step_of_a_stored_story(name: str) -> Non
     for step in STORIES[name].steps:
         assert accepted.is_playable(situation, step), story_file.describe(step)
         situation.advance(step)
+
+
+@pytest.mark.nightly("checks the twin itself")
+def test_step_leaves_no_segment_to_a_timer(search: Search) -> None:
+    talks = (Talk(connection=0, is_from_server=bool(turn % 2)) for turn in range(6))
+    story = Story(cast=("a1", "b1"), steps=(Connect(source="a1", target="b1", connection=0), *talks))
+    player = search.player_for(story)
+    assert player.play(story, HASTY) is None
+    for stage in player._stages:
+        stage.taps.clear()
+    time.sleep(DELAYED_ACK_MAX_S)
+    assert not [it for stage in player._stages for it in stage.taps.captures() if it.protocol == socket.IPPROTO_TCP]
 
 
 @pytest.mark.parametrize(
