@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.runtimes.docker.mount_tables import Mounts
-from adapters.agent.runtimes.docker.path_sightings import read_path, sighting_of, storage_of
+from adapters.agent.runtimes.docker.path_sightings import PathReader, sighting_of, storage_of
 from adapters.shared.docker.container import Mount
 from adapters.shared.docker.storage import Directories, PathInspector
 from core.compose.disks import MountTable
@@ -42,9 +42,18 @@ def test_a_path_that_cannot_be_read_is_unknown(tmp_path: Path) -> None:
 def test_files_count_neither_in_a_bare_mount_point_nor_on_a_ram_disk(tmp_path: Path) -> None:
     (tmp_path / "stray").touch()
     root, path = "1 0 8:1 / / rw - ext4 disk rw", str(tmp_path)
-    assert read_path(path, Mounts("/proc/self", MountTable(root)), [path])[0] is None
+    assert PathReader(Mounts("/proc/self", MountTable(root)), [path])(path)[0] is None
     in_ram = MountTable(f"{root}\n2 1 0:9 / {path} rw - tmpfs none rw")
-    assert read_path(path, Mounts("/proc/self", in_ram), [])[0].is_expendable
+    assert PathReader(Mounts("/proc/self", in_ram), [])(path)[0].is_expendable
+
+
+def test_the_disks_of_a_path_are_found_again_only_when_it_has_changed(tmp_path: Path) -> None:
+    path, disk = tmp_path / "data", tmp_path / "disk"
+    read = PathReader(Mounts("/proc/self", MountTable("1 0 8:1 / / rw - ext4 disk rw")), [str(disk)])
+    assert read(str(path))[1] is read(str(path))[1]
+    disk.mkdir()
+    path.symlink_to(disk)
+    assert read(str(path))[1].absent == (str(disk),)
 
 
 @pytest.mark.parametrize(
