@@ -36,3 +36,9 @@ def neighbours(host: Namespace) -> Iterator[dict[str, Namespace]]:
 
 def pings(machine: Namespace, address: str) -> bool:
     return machine.sh("ping", "-nc1", "-W1", address).returncode == 0
+
+
+def translate(host: Namespace, own: str, target: str) -> None:
+    """Add an administrator's DNAT rule from one of the host's IPv4 addresses to another machine."""
+    chain = f"type nat hook prerouting priority -100; ip daddr {own} dnat to {target}"
+    assert host.sh("nft", f"table ip own {{ chain inward {{ {chain}; }}; }}").returncode == 0

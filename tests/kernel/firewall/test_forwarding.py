@@ -9,7 +9,7 @@ from datapath.monitor import Monitor
 from tests.kernel.datapath_world import Namespace, ip
 from tests.kernel.firewall.commands import run
 from tests.kernel.firewall.neighbours import neighbours as neighbours
-from tests.kernel.firewall.neighbours import pings
+from tests.kernel.firewall.neighbours import pings, translate
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
@@ -53,6 +53,20 @@ def test_only_the_overlay_is_routed_until_somebody_else_enables_forwarding(
     host.run(nat.remove)
     assert (setting(host, SWITCHES[version]), setting(host, SWITCHES[10 - version])) == (1, 0)
     assert run(host, "nft list tables") == ""
+
+
+def test_dnat_to_another_machine_is_forwarded(host: Namespace, neighbours: Machines) -> None:
+    host.run(lambda: nat.ensure(RULES))
+    translate(host, "198.51.100.1", LAN[4])
+    assert pings(neighbours["campus"], "198.51.100.1")
+
+
+@pytest.mark.usefixtures("neighbours")
+def test_interface_keeps_accepting_router_advertisements(host: Namespace) -> None:
+    names = [f"net.ipv6.conf.{name}.accept_ra" for name in ("uplink", "lan")]
+    run(host, f"sysctl -w {names[0]}=1 {names[1]}=0")
+    host.run(lambda: nat.ensure(RULES))
+    assert [setting(host, name) for name in names] == [2, 0]
 
 
 @pytest.mark.parametrize("value", [1, 2])

@@ -148,6 +148,21 @@ def test_nobody_counts_as_localhost_while_the_published_ports_are_unknown(host: 
         assert_sends(host, container, container.address, arrives=set_id != UNDESCRIBED)
 
 
+def test_hosts_program_gets_through_dnat_without_the_proxy(host: Host) -> None:
+    container = host.container()
+    container.enforce(RELAYING_FOR_HOST, NO_SET, egress=False)
+    translation = f"type nat hook output priority -100; udp dport {HOST_PORT} dnat to {container.address}:{PORT}"
+    masquerading = 'type nat hook postrouting priority 100; oifname "docker0" masquerade'
+    host.nft(f"table ip unproxied {{ chain inward {{ {translation}; }}; chain outward {{ {masquerading}; }}; }}")
+    with bound(container, container.address, PORT) as server:
+        for guarded, passes in ((FRIENDS, False), (ONLY_HOSTS_PROGRAMS, True)):
+            host.guard(*guarded)
+            with bound(host, HOST) as client:
+                client.sendto(b"x", (HOST, HOST_PORT))
+                assert receives(server, is_expected=passes) == passes
+    host.nft("delete table ip unproxied")
+
+
 def test_masqueraded_client_is_judged_by_its_own_address(host: Host) -> None:
     container = host.container()
     assert host.sh("sysctl", "-w", "net.ipv4.ip_forward=1").returncode == 0

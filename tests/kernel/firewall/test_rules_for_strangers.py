@@ -11,7 +11,7 @@ from datapath.firewall.agent_ports import ContainerBridges
 from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import Namespace, ip
 from tests.kernel.firewall.neighbours import neighbours as neighbours
-from tests.kernel.firewall.neighbours import pings
+from tests.kernel.firewall.neighbours import pings, translate
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = [NEEDS_PRIVILEGES, pytest.mark.quick]
@@ -45,6 +45,14 @@ def test_strangers_reach_the_hosts_other_addresses_in_an_overlay_subnet_but_not_
     ip(host, "address add 10.46.0.7/32 dev uplink")
     assert pings(neighbours["uplink"], "10.46.0.7") == has_fib, "a new address must not depend on the agent"
     assert not host.run(nat.observe).is_intact
+
+
+def test_strangers_reach_a_container_through_dnat(host: Namespace, neighbours: dict[str, Namespace]) -> None:
+    ip(host, "address add 10.32.0.1/12 dev weave")
+    ip(neighbours["weave"], "address add 10.32.0.2/12 dev eth0")
+    host.run(lambda: nat.ensure(NatRules("weave", ("10.32.0.0/12",), (), sources=SOURCES)))
+    translate(host, "203.0.113.1", "10.32.0.2")
+    assert pings(neighbours["uplink"], "203.0.113.1")
 
 
 def test_frames_that_the_host_only_bridges_pass(host: Namespace, neighbours: dict[str, Namespace]) -> None:

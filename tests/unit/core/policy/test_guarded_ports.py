@@ -69,6 +69,7 @@ def listed(host: DockerHost, class_id: int) -> list[tuple[int, int, int]]:
             False,
         ),
         (from_blocks("10.0.0.0/8", "127.0.0.1/32", ports=[{"port": 5432}]), (), (), False),
+        (from_blocks("10.0.0.0/8", "127.0.0.1/32", ports=[{"port": 80, "protocol": "UDP"}]), (), (), False),
         ({"from": [{"podSelector": {}}]}, (), (), False),
     ],
 )
