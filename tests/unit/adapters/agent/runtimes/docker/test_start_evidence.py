@@ -82,3 +82,17 @@ def test_a_boot_reads_the_daemon_from_its_files_even_in_another_mount_namespace(
 def test_a_running_container_needs_the_network_on_which_it_was_created(tmp_path: Path, mode: str, lacking: str) -> None:
     fields = {"HostConfig": {"NetworkMode": mode}, "NetworkSettings": {"Networks": {"other": {"NetworkID": "n2"}}}}
     assert described(PlacedProject(tmp_path), str(tmp_path), is_running=True, **fields).lacking_network == lacking
+
+
+@pytest.mark.parametrize(("version", "engine"), [("20.10.24+dfsg1", "key/n1"), ("28.5.2", "key")])
+def test_a_restored_key_does_not_make_an_old_daemon_the_same(tmp_path: Path, version: str, engine: str) -> None:
+    class Docker:
+        async def info(self) -> dict[str, str]:
+            return {"ID": "key", "ServerVersion": version, "DockerRootDir": "/docker"}
+
+        async def network(self, _name: str) -> dict[str, str]:
+            return {"Id": "n1"}
+
+    project = PlacedProject(tmp_path)
+    run(StartEvidence(Docker(), project, DiskReads()).identify_daemon)
+    assert project.daemons == [("/docker", engine)]
