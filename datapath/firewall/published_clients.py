@@ -21,6 +21,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
+from core.defaults import DOCKER_BRIDGE, OTHER_DOCKER_BRIDGES
 from core.kernel.policy_objects import GuardedPorts
 from core.types import address_of, address_text
 from datapath.firewall import hooks
@@ -51,6 +52,8 @@ WILDCARDS = ("0.0.0.0", "::")
 NOTE = re.compile(r"(\S+) (\d+) (\d+) (\d+) (\d+) (True|False) (clients_\w+)")
 """The fields of `GuardedPorts`, with the name of a set last in place of the clients."""
 TO_BRIDGE = 'meta oifkind "bridge"'
+MAY_MARK = ("meta mark 0", *(f'oifname "{name}"' for name in (DOCKER_BRIDGE, *OTHER_DOCKER_BRIDGES)))
+"""An uplink may be a bridge too. There, the rules of another program may compare the whole mark that it has set."""
 
 
 def sets(guarded: Sequence[GuardedPorts]) -> tuple[Set, ...]:
@@ -72,8 +75,8 @@ def chains(guarded: Sequence[GuardedPorts]) -> tuple[Chain, ...]:
         rules += _group_rules(common, f"@{host_ports.name}")
     for protocol in dict.fromkeys(ports.protocol for ports in guarded):
         inner = ", ".join(_port_elements((it.port, it.size) for it in guarded if it.protocol == protocol))
-        to_container = f"meta l4proto {protocol} th dport {{ {inner} }} {TO_BRIDGE}"
-        rules.append(("from_host", f"{to_container} {IS_NOT_TRANSLATED} {set_mark(JUDGED)}"))
+        to_container = f"meta l4proto {protocol} th dport {{ {inner} }} {TO_BRIDGE} {IS_NOT_TRANSLATED}"
+        rules += (("from_host", f"{to_container} {match} {set_mark(JUDGED)}") for match in MAY_MARK)
     return chains_of(HOOKS, rules)
 
 

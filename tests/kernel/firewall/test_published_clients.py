@@ -140,6 +140,25 @@ def test_only_the_proxy_passes_for_its_clients_and_only_while_the_table_exists(h
         assert not arrives(proxy, server, is_expected=False)
 
 
+def test_marks_of_other_programs_change_only_on_dockers_bridges(host: Host) -> None:
+    container = host.container()
+    container.enforce(RELAYING, NO_SET, egress=False)
+    host.guard(*FRIENDS)
+    ip(host, "link add br0 up type bridge", "addr add 198.19.0.1/24 dev br0")
+    host.nft(
+        "table ip wan { chain out { type route hook output priority -150; meta mark set 7; };"
+        "chain post { type filter hook postrouting priority 100; oifname br0 meta mark != 7 drop; }; }"
+    )
+    try:
+        with bound(container, container.address, PORT) as server, bound(host, "") as client:
+            # This raises a PermissionError if the packet is dropped.
+            client.sendto(b"x", ("198.19.0.2", PORT))
+            assert arrives(client, server, is_expected=True)
+    finally:
+        host.nft("delete table ip wan")
+        ip(host, "link delete br0")
+
+
 def test_nobody_counts_as_localhost_while_the_published_ports_are_unknown(host: Host) -> None:
     container = host.container()
     host.guard(*ONLY_HOSTS_PROGRAMS)
