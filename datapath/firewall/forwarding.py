@@ -8,8 +8,8 @@ To see that happen, we set the switch to 2, which the kernel treats like 1. Ever
 netavark do so only if they find another value. That also matters at a boot, when the agent starts first: Docker sets
 the policy of its chain `FORWARD` to `DROP` only if it has changed the switch.
 
-Administrators may use 2 as well, so a sysctl records that it was us. Like the switch itself, that record survives a
-flush of the ruleset, and ends at a reboot.
+Administrators may use 2 as well, so two sysctls record that it was us. Like the switch itself, they survive a flush
+of the ruleset, and end at a reboot.
 
 All functions can raise OSError. Source: libnetwork/drivers/bridge/setup_ip_forwarding.go of Docker;
 `devinet_sysctl_forward` and `addrconf_fixup_forwarding` of Linux.
@@ -30,12 +30,13 @@ FAMILY = "inet"
 CONF = {4: Path("/proc/sys/net/ipv4/conf"), 6: Path("/proc/sys/net/ipv6/conf")}
 SWITCHES = {4: Path("/proc/sys/net/ipv4/ip_forward"), 6: CONF[6] / "all/forwarding"}
 OFF, ON, OURS = 0, 1, 2
-RECORD = CONF[4] / "lo/tag"
-"""The kernel only stores an interface's tag. Source: Documentation/networking/ip-sysctl.rst."""
-RECORD_BASE, RECORD_MASK = int.from_bytes(b"we", "big") << 8, 0xFF
-OURS_BITS = {4: 0x4, 6: 0x8}
-INHERITED_BITS = {4: 0x1, 6: 0x2}
-"""0.18.0 has set the switch to 1. Until the next boot, nobody can tell who relies on it."""
+TURNED_ON, RESTRICTED = CONF[4] / "lo/tag", CONF[4] / "all/tag"
+"""The records of the IP versions that weavenet has turned on, and of those among them that are ours alone.
+
+0.18.0 writes only the first, and sets the switch to 1. Until the next boot, nobody can then tell who relies on it.
+The kernel only stores a tag. Source: Documentation/networking/ip-sysctl.rst.
+"""
+RECORD_BASE, RECORD_BITS = int.from_bytes(b"we", "big") << 8, {4: 1, 6: 2}
 ROUTER_TAG = RECORD_BASE | 0x80
 """The tag of an interface that forwarded IPv4 by itself before we turned the switch on."""
 DEFAULT = "default"
@@ -87,12 +88,11 @@ def remove_table() -> None:
 
 def inherited() -> tuple[int, ...]:
     """Return the IP versions for which 0.18.0 has made this host a router."""
-    return tuple(version for version, bit in INHERITED_BITS.items() if _recorded_bits() & bit and is_on(version))
+    return tuple(version for version in sorted(_recorded(TURNED_ON) - _recorded(RESTRICTED)) if is_on(version))
 
 
 def _ours() -> tuple[int, ...]:
-    recorded = (version for version, bit in OURS_BITS.items() if _recorded_bits() & bit)
-    return tuple(version for version in recorded if _read(SWITCHES[version]) == OURS)
+    return tuple(version for version in sorted(_recorded(RESTRICTED)) if _read(SWITCHES[version]) == OURS)
 
 
 def _table(ours: Iterable[int], nat_rules: NatRules) -> Table | None:
@@ -102,14 +102,20 @@ def _table(ours: Iterable[int], nat_rules: NatRules) -> Table | None:
     return forwarding_table.build(nat_rules, routers, inherited())
 
 
-def _recorded_bits() -> int:
-    record = _read(RECORD)
-    return record & RECORD_MASK if record & ~RECORD_MASK == RECORD_BASE else 0
+def _recorded(record: Path) -> set[int]:
+    tag = _read(record)
+    is_ours = tag & ~sum(RECORD_BITS.values()) == RECORD_BASE
+    return {version for version, bit in RECORD_BITS.items() if is_ours and tag & bit}
+
+
+def _set_recorded(record: Path, versions: set[int]) -> None:
+    _write(record, RECORD_BASE | sum(RECORD_BITS[version] for version in versions))
 
 
 def _record(version: int) -> None:
     """Record that the switch is about to be ours, and which interfaces forward without it."""
-    _write(RECORD, RECORD_BASE | _recorded_bits() & ~INHERITED_BITS[version] | OURS_BITS[version])
+    for record in (RESTRICTED, TURNED_ON):
+        _set_recorded(record, _recorded(record) | {version})
     if version == 4:
         # The default comes first, because the kernel also copies it to some existing interfaces.
         for name in (DEFAULT, *_foreign_interfaces()):
@@ -151,6 +157,8 @@ def _turn_off(version: int) -> None:
     routers, redirects = _own_routers(version), CONF[4] / "all/accept_redirects"
     accepts_redirects = _read(redirects)
     _write(SWITCHES[version], OFF)
+    for record in (TURNED_ON, RESTRICTED):
+        _set_recorded(record, _recorded(record) - {version})
     # The IPv4 switch would enable ICMP redirects, which the administrator may have disabled.
     _write(redirects, accepts_redirects)
     if version == 4 and _read(CONF[4] / DEFAULT / "tag") == ROUTER_TAG:

@@ -97,7 +97,7 @@ def test_advice_for_an_oversized_mtu_is_accepted_and_ends_the_error(
 
 
 def test_doctor_reports_the_forwarding_that_the_previous_release_has_enabled(lab: Lab) -> None:
-    run_on_a(lab, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.lo.tag=0x776501")
+    run_on_a(lab, "sysctl", "-qw", "net.ipv4.ip_forward=1", "net.ipv4.conf.lo.tag=0x776501", "net.ipv4.conf.all.tag=0")
     try:
         assert "0.18.0 has enabled IPv4 forwarding" in finding_text(lab, "routing", WARNING)
     finally:

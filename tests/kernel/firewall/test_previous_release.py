@@ -6,6 +6,7 @@ from pathlib import Path
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.firewall import every_table
 from tests.kernel.firewall.commands import run
+from tests.kernel.firewall.every_table import EGRESS
 from tests.support.marks import NEEDS_PRIVILEGES
 from tests.support.releases import PREVIOUS, ROOT, released_weave
 
@@ -34,7 +35,7 @@ WRITE = f"""
 nat.ensure(nat_rules)
 services.ensure(listeners, "weave", cache, StaleUdpFlows())
 agent_ports.ensure(ports, bridges, cache)
-egress_policy.ensure({every_table.EGRESS!r}, "weave")
+egress_policy.ensure(EgressFirewall(*{(EGRESS.networks, EGRESS.sources, EGRESS.rules)!r}), "weave")
 overlay_firewall.ensure(6784)
 assert [it.why for it in return_path.ensure("/proc/self/ns/net", ({every_table.PATH!r},))] == [""]
 """
@@ -55,7 +56,9 @@ def test_upgrade_and_step_back_read_the_settings_and_keep_the_sets(host: Namespa
     execute(host, previous, WRITE + 'overlay_firewall.allow("trusted", "192.0.2.7")')
     run(host, f"nft add element {RETURN_TABLE} clients {{ {CLIENT} }}")
     run(host, f"nft add element inet weave-policy refused4 {{ {DENIED} }}")
+    run(host, "sysctl -w net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0")
     execute(host, ROOT, READ + WRITE + READ + ARE_INTACT)
     assert "192.0.2.7 . 443" in run(host, "nft list set inet weave-policy refused4")
     execute(host, previous, READ + WRITE + READ)
+    assert "iifkind" not in run(host, "nft list table inet weave-forwarding"), "its rules must replace ours"
     assert CLIENT in run(host, f"nft list set {RETURN_TABLE} clients")
