@@ -6,9 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.docker.systemd_host import NEEDS, eventually
-from tests.docker.test_host_resolver import MANAGERS
 from tests.support.download_cache import UnavailableError
-from tests.support.resolved_host import ResolvedHost
+from tests.support.resolved_host import MANAGERS, ResolvedHost
 
 pytestmark = [*NEEDS, pytest.mark.nightly("real network managers")]
 HOST, WEB, BEHIND, PORT = "192.168.7.1", "10.32.0.7", "192.168.8.2", 8080

@@ -11,7 +11,7 @@ import pytest
 
 from tests.docker.systemd_host import NEEDS, eventually
 from tests.support.download_cache import UnavailableError
-from tests.support.resolved_host import ResolvedHost
+from tests.support.resolved_host import MANAGERS, ResolvedHost
 
 pytestmark = NEEDS
 NAME, WEB, LAN_SERVER, OURS = "web.weave.local", "10.32.0.7", "192.0.2.53", "127.0.53.53:6753"
@@ -33,7 +33,6 @@ LAN = f"""
 ip netns add lan; ip link add eth0 up type veth peer name eth0 netns lan; ip addr add 192.0.2.2/24 dev eth0
 ip -n lan addr add {LAN_SERVER}/24 dev eth0; ip -n lan link set eth0 up; resolvectl dns eth0 {LAN_SERVER}
 """
-MANAGERS = ("dnsmasq-base", "network-manager")
 
 
 @contextmanager

@@ -11,6 +11,8 @@ from tests.docker.systemd_host import SystemdHost, eventually
 from tests.support import debian_root
 
 PACKAGES = ("base-passwd", "libc-bin", "dbus-daemon", "systemd-resolved")
+MANAGERS = ("dnsmasq-base", "network-manager")
+"""The further packages for the tests of network managers."""
 USERS = {"messagebus": 901, "systemd-resolve": 902, "systemd-network": 903}
 UNIT = "[Unit]\nDefaultDependencies=no\nAfter=dbus.service\nStartLimitIntervalSec=0\n[Service]\n"
 
