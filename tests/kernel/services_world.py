@@ -40,6 +40,8 @@ class World:
         for address, namespace in self.containers.items():
             ipv6_cidr = f"fd00:32::{address[-1]}/64"
             sh("ip", "-n", namespace.name, "addr", "add", ipv6_cidr, "dev", "ethwe", "nodad")
+        # As Docker or Kubernetes would. Tests remove the NAT rules, which ends weavenet's own forwarding.
+        assert self.a.sh("sysctl", "-w", "net.ipv4.ip_forward=1", "net.ipv6.conf.all.forwarding=1").returncode == 0
         self.nat_rules = NatRules("weave", (), (), (), (RANGE, "fd00:32::/64"))
         self.a.create(
             self.nat_rules, BridgeAddress("weave", f"{GATEWAY}/12"), BridgeAddress("weave", f"{GATEWAY_IPV6}/64")
