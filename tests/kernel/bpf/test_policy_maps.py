@@ -20,7 +20,7 @@ from tests.kernel.bpf.empty_maps import small_maps
 from tests.support.marks import NEEDS_PRIVILEGES
 
 pytestmark = NEEDS_PRIVILEGES
-SET, CLASS = SetId(0xFFFF_FFFF), ClassId(7)
+SET, CLASS = SetId(0xFFFF_FFFE), ClassId(7)
 
 
 @pytest.fixture
