@@ -36,6 +36,10 @@ class EmptyStarts:
         self._gaps: dict[str, _Gap] = {}
         self.stand_ins: OrderedSet[str] = OrderedSet()
         """The paths that were empty under a running container, so that any files there may be that container's."""
+        self.uncovered: OrderedSet[str] = OrderedSet()
+        """The paths whose disk was retired, so that any files there were left in the bare mount point."""
+        self.covered: OrderedSet[str] = OrderedSet()
+        """The paths that have got a disk that was not known."""
         self._found_empty: dict[ClaimId, OrderedSet[str]] = {}
 
     def found_empty(self, claim: ClaimId) -> Collection[str]:
@@ -46,6 +50,11 @@ class EmptyStarts:
         """Begin and end the gaps."""
         before, self._gaps = self._gaps, {}
         for path, sighting in sightings.items():
+            if sighting.has_retired_disk:
+                self.uncovered.add(path)
+            elif sighting.has_new_disk:
+                self.uncovered.discard(path)
+                self.covered.add(path)
             gap = before.get(path)
             if not sighting.is_present and is_path(path):
                 gap = gap if gap and gap.until_ms is None else _Gap(now_ms)
@@ -88,6 +97,8 @@ class EmptyStarts:
         return has_any
 
     def recorded(self) -> None:
-        """Forget the starts, because the published claims now show them."""
+        """Forget the starts and the changes of disks, because the published claims now show them."""
         self.stand_ins.clear()
+        self.uncovered.clear()
+        self.covered.clear()
         self._found_empty.clear()

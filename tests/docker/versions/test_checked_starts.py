@@ -121,7 +121,7 @@ def test_a_reset_directory_and_a_retired_disk_prevent_no_start(pair: Pair) -> No
 
     a("docker compose down; umount disk")
     assert "which is not mounted" in a.refusal("docker compose run --rm -T db true")
-    a("weave forget-disk disk")
+    a("mkdir -p disk/rows; echo stray >disk/rows/file; weave forget-disk disk")
     assert "has vanished from this host" in a.refusal("weave compose-up")
     a("docker compose up -d")
 

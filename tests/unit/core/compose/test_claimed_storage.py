@@ -29,9 +29,9 @@ def in_state(state: State, identity: str) -> DataClaim:
         USED,
         storage=(identity,),
         used=(identity,) * (state is not State.UNUSED),
-        missing=listed(State.EMPTIED, State.MISSING, State.LOST),
-        emptied=listed(State.EMPTIED),
-        lost=listed(State.LOST),
+        missing=listed(State.EMPTIED, State.MISSING, State.LOST, State.RETIRED),
+        emptied=listed(State.EMPTIED, State.RETIRED),
+        lost=listed(State.LOST, State.RETIRED),
     )
 
 
@@ -83,7 +83,23 @@ def test_only_a_removal_that_the_agent_has_seen_is_deliberate(sightings: list, e
     ],
 )
 def test_each_finding_in_each_state(sighting: Sighting, use: Use, expected: str) -> None:
-    assert next_states([in_state(state, sighting.source) for state in State], sighting, use) == expected
+    assert next_states([in_state(state, sighting.source) for state in list(State)[:5]], sighting, use) == expected
+
+
+@pytest.mark.parametrize(
+    ("sighting", "use", "expected"),
+    [
+        (FILES, replace(IDLE, uncovered=("/d",)), "RETIRED RETIRED"),
+        (EMPTY, replace(IDLE, uncovered=("/d",)), "EMPTIED EMPTIED"),
+        (FILES, replace(REINSTALLED, uncovered=("/d",)), "LOST LOST"),
+        (FILES, IDLE, "USED RETIRED"),
+        (FILES, RUNNING, "USED USED"),
+        (FILES, replace(IDLE, covered=("/d",)), "USED USED"),
+    ],
+    ids=["stray files", "no files", "reinstalled", "later", "a plain start", "mounted again"],
+)
+def test_files_under_a_retired_disk_are_not_its_data(sighting: Sighting, use: Use, expected: str) -> None:
+    assert next_states([in_state(state, "/d") for state in (State.USED, State.RETIRED)], sighting, use) == expected
 
 
 @pytest.mark.parametrize(
@@ -99,7 +115,7 @@ def test_each_finding_in_each_state(sighting: Sighting, use: Use, expected: str)
     ids=["its disk", "other files", "emptied in place", "a bare mount point", "gone", "a rotated log"],
 )
 def test_what_0_18_0_has_missed_stays_missing_until_it_returns(sighting: Sighting, expected: str) -> None:
-    assert next_states([from_0_18(state) for state in list(State)[1:]], sighting, IDLE) == expected
+    assert next_states([from_0_18(state) for state in list(State)[1:5]], sighting, IDLE) == expected
 
 
 def test_an_inode_of_0_18_0_is_kept_only_while_its_path_is_missing() -> None:

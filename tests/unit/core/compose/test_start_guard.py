@@ -81,8 +81,10 @@ def shop() -> PlacedShop:
         ([GONE, EMPTY], True),
         ([GONE, DISK], False),
         ([GONE, replace(EMPTY, is_expendable=True)], False),
+        ([replace(DISK, has_retired_disk=True), DISK], True),
+        ([replace(DISK, has_retired_disk=True), replace(DISK, has_new_disk=True), DISK], False),
     ],
-    ids=["intact", "emptied", "deleted", "restored", "a new log file"],
+    ids=["intact", "emptied", "deleted", "restored", "a new log file", "a retired disk", "mounted again"],
 )
 def test_files_prevent_no_start_but_an_empty_directory_is_reported(
     shop: PlacedShop, sightings: list[Sighting], warns: bool

@@ -10,12 +10,33 @@ from adapters.agent.runtimes.docker import declaration_files, disk_reads
 from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
 from adapters.agent.runtimes.docker.disk_reads import DiskReads
 from adapters.agent.runtimes.docker.storage_watch import REMEMBERED_MAX, StorageWatch
+from core.compose.disks import Disks
 from core.containers.description import ClaimedService, Sighting
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.tools.compose import situations
 from tests.unit.adapters.tools.compose.situations import ANONYMOUS, PEERS, container
 
 SAMPLES_0_12 = Path(situations.__file__).with_name("samples-0.12.0")
+
+
+@pytest.mark.parametrize(
+    ("absent", "mounted", "known", "expected"),
+    [
+        ("/a/b", ("/a",), ("/a",), (True, False)),
+        ("/a/b", ("/a", "/a/b"), ("/a", "/a/b"), (False, False)),
+        ("/a", ("/a/b",), ("/a/b",), (False, False)),
+        ("/branch", ("/a",), ("/a",), (False, False)),
+        ("/a/b", ("/a/b",), (), (False, True)),
+    ],
+    ids=["retired", "back", "a retired parent", "a retired branch of a pool", "retired and back"],
+)
+def test_only_a_paths_own_disk_is_reported_as_retired(
+    absent: str, mounted: tuple, known: tuple, expected: tuple
+) -> None:
+    watch, files = StorageWatch(), Sighting("/a/b/db", True)
+    watch.with_disks(files.source, None, Disks(absent=(absent,)), (absent, *known))
+    first, second = (watch.with_disks(files.source, files, Disks(mounted), known) for _ in range(2))
+    assert (first.has_retired_disk, first.has_new_disk, second.has_retired_disk) == (*expected, False)
 
 
 def test_each_event_is_reported_before_the_next_one_undoes_it() -> None:
