@@ -131,3 +131,11 @@ def test_a_pruned_volume_is_no_loss(pair: Pair) -> None:
     a("weave compose-up $A; docker compose down; docker volume prune -f --all 2>/dev/null || docker volume prune -f")
     assert "pruned_data" not in a("docker volume ls")
     a("weave compose-up")
+
+
+def test_a_start_that_docker_does_not_announce_is_reported_on_a_deleted_directory(pair: Pair) -> None:
+    a = Directory(pair, 0, "unasked", {"db": FILLS | {"volumes": ["./rows:/data"], "network_mode": "host"}})
+    a("mkdir rows; echo 1 >rows/file; weave compose-up $A; docker compose stop")
+    # The agent reads the paths for some seconds after a stop, and then polls them every two.
+    a("sleep 3; rm -r rows; sleep 3; docker compose start")
+    eventually_contains(lambda: a("weave why unasked"), "db has started without the data that it had")

@@ -21,6 +21,7 @@ class PlacedProject:
     def __init__(self, directory: Path) -> None:
         self.known_disks, self.daemons = KnownDisks(directory / "disks"), list[tuple[str, str]]()
         self.known_disks.learn([POOL])
+        self.unannounced: dict[str, list[str]] = {}
 
     def paths_of(self, _project: str, _service: str) -> list[str]:
         return [POOL]
