@@ -107,6 +107,8 @@ def alarms(world: World) -> str:
 def test_containers_cannot_reach_the_agent_ports_of_hosts(world: World) -> None:
     gateway, bridge = world.weave("A", "expose").strip(), "br-0123456789ab"
     world.run("A.one", "ip", "route", "add", "default", "via", gateway)
+    # This is what Docker sets up.
+    world.run("A", "sysctl", "-qw", "net.ipv4.ip_forward=1")
     for location, command in (
         ("A", f"link add {bridge} up type bridge"),
         ("A", f"link add plain up master {bridge} type veth peer name eth0 netns {Path(world.path('A.plain')).name}"),
