@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.policy_objects import EgressFirewall
+from core.kernel.policy_objects import EgressFirewall, SetId
 from datapath.bpf import network_policy
 from datapath.firewall import egress_policy
 
@@ -25,7 +25,7 @@ def test_routing_rule_is_removed_with_an_egress_table_that_was_never_used(monkey
     monkeypatch.setattr(egress_policy, "ensure", lambda *_: rules.append("rule"))
     monkeypatch.setattr(egress_policy, "remove", lambda: True)
     monkeypatch.setattr(egress_policy, "remove_routing_rule", rules.clear)
-    firewall = EgressFirewall((), (), ())
+    firewall = EgressFirewall((), (("10.32.0.1", SetId(7)),), ())
     programs: Any = SimpleNamespace(policy=Maps())  # a fake
     network_policy.ensure(firewall, "weave", programs)
     assert rules
