@@ -327,6 +327,19 @@ def test_files_that_a_container_writes_on_a_reinstalled_host_are_no_restore(shop
     assert shop.home.controls == [StopContainer(db.description.id, is_abrupt=True)]
 
 
+def test_nor_are_they_before_the_reinstalled_host_has_a_placement(shop: PlacedShop) -> None:
+    def see_without_file(sighting: Sighting) -> None:
+        shop.home.happens(ProjectsDeclared((), (sighting,), has_all_files=False, engine="second"))
+
+    see_without_file(GONE)
+    # Only the containers of placed projects are described with their storage.
+    db = start(shop, shop.home, storage=())
+    see_without_file(DISK)
+    db.stop()
+    see(shop.home, DISK, engine="second")
+    assert "which was in /db" in request(shop.home)
+
+
 def test_a_new_volume_stays_its_own_while_the_host_is_out_of_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     shop, created = PlacedShop(), Sighting("v", True, is_witnessed=True, is_new=True)
     see(shop.home, created)
