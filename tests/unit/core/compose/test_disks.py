@@ -31,11 +31,12 @@ def table(*lines: str) -> MountTable:
         (["2 1 0:30 / /mnt/big autofs"], "/mnt/big/app", "/mnt/big", ""),
         (["2 1 0:30 / /run tmpfs"], "/run/app", "", ""),
         (["2 1 8:17 / /mnt/my\\040disk ext4"], "/mnt/my disk/app", "/mnt/my+disk", ""),
+        ([BIND, BIG, "6 1 8:17 /apple /opt ext4"], "/opt", "/mnt/big /opt", ""),
     ],
     ids=[
         *("no disk", "a longer name", "a disk inside", "absent", "mounted", "an absent dataset", "bound to itself"),
         *("mounted over that", "a bind mount of the bare directory", "the same after the disk", "a good bind mount"),
-        *("a hidden dataset", "an automount", "a RAM disk", "a space"),
+        *("a hidden dataset", "an automount", "a RAM disk", "a space", "a source with a longer name"),
     ],
 )
 def test_a_new_container_needs_the_disks_above_its_path(lines: list[str], path: str, mounted: str, absent: str) -> None:

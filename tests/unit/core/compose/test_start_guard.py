@@ -129,6 +129,15 @@ def test_a_start_that_docker_reports_late_is_compared_with_the_empty_time(
     assert is_warned(shop) == warns
 
 
+def test_a_start_after_force_raises_no_warning(shop: PlacedShop) -> None:
+    for generation in (1, 2):
+        see(shop.home, EMPTY, generation=generation)
+    see(shop.home, DISK, generation=2)
+    # Docker reports the start only after the container has filled the directory.
+    shop.start(shop.home, "db", **DB, started_ms=shop.home.book.wall_ms)
+    assert not is_warned(shop)
+
+
 def test_a_first_start_and_a_drained_queue_raise_no_warning() -> None:
     shop = PlacedShop()
     see(shop.home, EMPTY)
@@ -289,6 +298,12 @@ def test_a_refused_start_is_repeated_only_for_a_service_with_a_restart_policy(
     request(shop.home, service, **UNMOUNTED, has_restart_policy=has_policy)
     shop.home.happens(ContainerInspected(stopped(service, **MOUNTED, has_restart_policy=has_policy)))
     assert len(shop.home.controls) == starts
+
+
+def test_one_retired_disk_of_two_starts_nothing(shop: PlacedShop) -> None:
+    request(shop.home, absent_disks=("/mnt", "/old"))
+    shop.home.happens(ContainerInspected(stopped(**MOUNTED)))
+    assert shop.home.controls == []
 
 
 def test_a_one_off_container_that_was_stopped_is_never_started(shop: PlacedShop) -> None:

@@ -1,6 +1,8 @@
 """Tests what counts as data if Docker describes only some files. `tests/docker/versions` tests the real API."""
 
+import base64
 import io
+import json
 import tarfile
 from pathlib import Path
 
@@ -37,3 +39,14 @@ def test_no_file_is_queried_while_that_would_create_a_bind_mounts_source(
     monkeypatch.setattr(layer_survey, "response_body", lambda *_, **__: io.BytesIO(member.tobuf()))
     monkeypatch.setattr(layer_survey, "header_field", lambda *_: pytest.fail("Docker would create the directory"))
     assert layer_survey.layer_files("", container) == {"/app/db": member.size}
+
+
+@pytest.mark.parametrize(("year", "places"), [(2025, []), (2026, ["/app"])], ids=["chown", "written"])
+def test_a_file_of_the_image_is_data_once_it_was_written_to(
+    monkeypatch: pytest.MonkeyPatch, year: int, places: list[str]
+) -> None:
+    status = {"size": 40_000_000, "mode": 0o644, "mtime": f"{year}-06-01T00:00:00Z"}
+    responses = iter(({"SizeRw": status["size"]}, [{"Path": "/app/db", "Kind": layer_survey.MODIFIED}]))
+    monkeypatch.setattr(layer_survey, "send_request", lambda *_, **__: next(responses))
+    monkeypatch.setattr(layer_survey, "header_field", lambda *_: base64.b64encode(json.dumps(status).encode()))
+    assert places_with_data(layer_survey.layer_files("", CONTAINER)) == places

@@ -7,9 +7,14 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.runtimes.docker import declaration_files
-from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles
+from adapters.agent.runtimes.docker.declaration_files import DeclarationFiles, DeclarationWatch
+from adapters.agent.runtimes.docker.known_disks import KnownDisks
+from adapters.agent.runtimes.docker.mount_tables import Mounts
+from adapters.agent.runtimes.docker.storage_watch import StorageWatch
 from adapters.shared.declaration_line import LINE_SIZE_MAX, MARK, encode
+from core.compose.disks import MountTable
 from core.containers.description import ClaimedService, Declaration
+from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.core.views.projects.placed_shop import declaration
 
 SHOP = declaration("h\u00f6me\n\u2028", "home=db vps=web")
@@ -64,3 +69,16 @@ def test_the_first_project_beyond_the_limit_is_reported(tmp_path: Path, monkeypa
         ("a", False),
         ("b", True),
     ]
+
+
+def test_a_disk_is_remembered_once_a_claimed_path_has_files_on_it(tmp_path: Path) -> None:
+    disk, known = tmp_path / "disk", KnownDisks(tmp_path / "disks")
+    table = MountTable(f"1 0 8:1 / / rw - ext4 root rw\n2 1 8:17 / {disk} rw - ext4 disk rw")
+    known.mounts = lambda: Mounts("/proc/self", table)
+    watch = DeclarationWatch(print, StorageWatch(), None, known)
+    disk.mkdir()
+    run(lambda: watch.read_paths([str(disk)]))
+    assert not known.points
+    (disk / "rows").touch()
+    run(lambda: watch.read_paths([str(disk)]))
+    assert known.points == {str(disk)}

@@ -19,7 +19,9 @@ def test_disks_outlast_the_agent_until_they_are_retired(tmp_path: Path) -> None:
     known.learn(())
     assert KnownDisks(file).is_first_run
     known.learn(points)
+    changes = known.changes
     known.forget("/mnt/old")
+    assert known.changes > changes
     again = KnownDisks(file)
     assert (again.points, again.is_first_run) == (points - {"/mnt/old"}, False)
 

@@ -1,6 +1,7 @@
 """Tests that a refused container gets back the network that Docker 29 takes from it."""
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -75,6 +76,15 @@ def test_a_later_disconnect_is_the_users(tmp_path: Path, end: str) -> None:
     else:
         run(lambda: lost.reconnect(ID))
     assert ID not in lost
+
+
+@pytest.mark.parametrize("is_stopping", [True, False])
+def test_a_container_that_is_being_stopped_is_not_reconnected(tmp_path: Path, is_stopping: bool) -> None:
+    docker, guard, jobs = Docker29(), SimpleNamespace(is_stopping=lambda _container: is_stopping), []
+    lost = LostNetworks(docker, tmp_path / "file", print)
+    docker.refuse(lost)
+    ContainerControl(docker, guard, lost, lambda *job: jobs.append(job), print).reconnect(ID)
+    assert bool(jobs) != is_stopping
 
 
 def test_a_daemon_that_does_not_respond_is_asked_again(tmp_path: Path) -> None:

@@ -7,7 +7,9 @@ import pytest
 
 from adapters.agent.runtimes.docker.disk_reads import DiskReads
 from adapters.agent.runtimes.docker.known_disks import KnownDisks
+from adapters.agent.runtimes.docker.mount_tables import Mounts
 from adapters.agent.runtimes.docker.start_evidence import StartEvidence
+from core.compose.disks import MountTable
 from core.containers.description import STOPPED, Description
 from tests.unit.adapters.agent.loop_harness import run
 from tests.unit.adapters.tools.compose.situations import container
@@ -63,6 +65,16 @@ def test_a_container_needs_no_disk_that_it_mounts_itself_or_awaits(
     it = described(PlacedProject(tmp_path), str(tmp_path), is_running=False, Mounts=[mount])
     found = {"data": it.storage, "refused": it.absent_disks, "reported": it.absent_read_disks}
     assert ", ".join(name for name, paths in found.items() if paths == (POOL,)) == expected
+
+
+@pytest.mark.parametrize("is_first_run", [True, False])
+def test_only_the_first_run_learns_the_disk_of_a_stopped_container(tmp_path: Path, is_first_run: bool) -> None:
+    project = PlacedProject(tmp_path)
+    table = MountTable(f"1 0 8:1 / / rw - ext4 root rw\n2 1 8:17 / {tmp_path} rw - ext4 disk rw")
+    project.known_disks.mounts, project.known_disks.is_first_run = lambda: Mounts("/proc/self", table), is_first_run
+    mount = {"Type": "bind", "Source": str(tmp_path), "Destination": "/data", "RW": True}
+    described(project, str(tmp_path), is_running=False, Mounts=[mount])
+    assert (str(tmp_path) in project.known_disks.points) == is_first_run
 
 
 def test_a_boot_reads_the_daemon_from_its_files_even_in_another_mount_namespace(tmp_path: Path) -> None:
