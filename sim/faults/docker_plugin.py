@@ -378,6 +378,9 @@ def _created(start: StartPluginContainer) -> Description:
     container, network, label = start.container, start.network, start.label
     name = network or DOCKER_NETWORK
     aliases = (dotted_alias(container), SERVICE) if start.project else (dotted_alias(container),)
+    if network and start.service and not network.startswith(f"{start.project}_"):
+        # Compose passes the service as an alias, and only that makes it a name on another project's network.
+        aliases += (start.service,)
     endpoints = [Endpoint(name, is_ours=True, aliases=aliases, has_relay=True, is_named=bool(network))]
     endpoints += [Endpoint(BRIDGE)] if start.is_on_bridge else []
     return Description(
