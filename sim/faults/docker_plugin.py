@@ -377,7 +377,7 @@ def _start(simulation: Simulation, host: Host, container: PluginContainer) -> No
 def _created(start: StartPluginContainer) -> Description:
     container, network, label = start.container, start.network, start.label
     name = network or DOCKER_NETWORK
-    aliases = (dotted_alias(container), SERVICE) if start.project else (dotted_alias(container),)
+    aliases: tuple[str, ...] = (dotted_alias(container), SERVICE) if start.project else (dotted_alias(container),)
     if network and start.service and not network.startswith(f"{start.project}_"):
         # Compose passes the service as an alias, and only that makes it a name on another project's network.
         aliases += (start.service,)
